@@ -1,5 +1,4 @@
 import * as field from "../codec/fields.ts";
-import { decodeWith } from "../codec/wire-codec.ts";
 import type { ArcTransfer } from "../commands/arc-commands.ts";
 import { latin1Of } from "../disk/key-ranges.ts";
 import { keyOfNumber } from "../disk/keys.ts";
@@ -69,7 +68,6 @@ export class DonorChanges {
 
   /** Returns the change with this number, or null if there is none yet. */
   at(number: number): RowChange | null {
-    const body = this.#store.get(stateTable.movingChanges, keyOfNumber(number));
-    return body === null ? null : decodeWith(changeField.read, body);
+    return this.#store.read(stateTable.movingChanges, keyOfNumber(number), changeField.read);
   }
 }

@@ -59,7 +59,7 @@ export class Ownership {
   /** Stores a changed row, and returns the new ownership. */
   change(store: StateStore, change: Partial<OwnershipRow>): Ownership {
     const row = { ...this.row, ...change };
-    store.put(store.find(stateTable.ownership, soleRow), rowField.write, row);
+    store.write(stateTable.ownership, soleRow, rowField.write, row);
     return new Ownership(row);
   }
 }

@@ -1,6 +1,6 @@
 import { LogIndex } from "../../cluster/types.ts";
 import { struct, uint, versioned } from "../codec/fields.ts";
-import { ByteReader, decodeWith } from "../codec/wire-codec.ts";
+import { ByteReader } from "../codec/wire-codec.ts";
 import type { ChangeEvent } from "../commands/commands.ts";
 import type { FeedStamp } from "../commands/entry-payload.ts";
 import { StoreFailure } from "../disk/failure.ts";
@@ -88,8 +88,7 @@ export class StoredFeed {
 
   /** Reads the head from the current state. */
   reload(): void {
-    const body = this.#store.get(stateTable.feedHead, soleRow);
-    this.#head = body && decodeWith(headField.read, body);
+    this.#head = this.#store.read(stateTable.feedHead, soleRow, headField.read);
     this.#isChanged = false;
     this.#oldest = null;
   }

@@ -116,8 +116,7 @@ export class Uploads {
   }
 
   #get(name: UploadName): UploadRow | null {
-    const body = this.#store.get(stateTable.uploads, uploadRowKey(name));
-    return body && decodeWith(uploadRowField.read, body);
+    return this.#store.read(stateTable.uploads, uploadRowKey(name), uploadRowField.read);
   }
 
   #set(name: UploadName, row: UploadRow): void {

@@ -2,10 +2,9 @@ import { type FeatureLevel, featureLevels } from "../../cluster/feature-level.ts
 import type {
   DueScope,
   FailedCommand,
-  SnapshotReader,
   StateMachine,
 } from "../../cluster/multiraft/interfaces/state-machine.ts";
-import type { Configuration, Entry, ShardId, Term } from "../../cluster/types.ts";
+import type { Configuration, Entry, Term } from "../../cluster/types.ts";
 import { LogIndex, Revision } from "../../cluster/types.ts";
 import type { Ownership } from "../arcs/ownership.ts";
 import { CommandRunner } from "./command-runner.ts";
@@ -25,18 +24,15 @@ import type { AppliedOutcome } from "../commands/outcome-codec.ts";
 import type { LiveRecord, Query, QueryResult } from "../commands/queries.ts";
 import type { RestoreProgress } from "../commands/restore-commands.ts";
 import type { StoredFeed } from "../feed/feed.ts";
+import type { KeyCount } from "../state/key-count.ts";
 import { RowsAhead } from "../state/rows-ahead.ts";
 import type { FreeKey, Queues } from "./queues/queues.ts";
 import { applyReadable } from "../state/shard-features.ts";
-import { SnapshotReceiver } from "../snapshot/receiver.ts";
-import type { RowCheck } from "../state/row-check.ts";
-import { StateStore } from "../state/state-store.ts";
+import { StoredMachine } from "../state/stored-machine.ts";
 import { stateTable } from "../state/state-tables.ts";
 import { answerBytesOf, StoredBytes } from "./stored-bytes.ts";
 import type { TransactionLedger } from "../transactions/ledger.ts";
 import type { PreparedPart } from "../transactions/rows.ts";
-import type { StateRecords } from "../log/database-state-batch.ts";
-import type { DatabaseTurnBatch } from "../log/database-turn-batch.ts";
 import type { LargeTables } from "../large/large-tables.ts";
 
 const none: readonly never[] = [];
@@ -45,8 +41,7 @@ const none: readonly never[] = [];
  * State machine of a data shard: keys, locks, retries and time to live. It decodes log entries, and
  * publishes their changes. `CommandRunner` applies each command.
  */
-export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotReceiver> {
-  readonly shard: ShardId;
+export class KvStateMachine extends StoredMachine implements StateMachine {
   readonly history: ChangeHistory;
   /** Only log entries may change it. */
   readonly feed: StoredFeed;
@@ -58,7 +53,6 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
   readonly large: LargeTables;
   readonly view: LeaderView;
   readonly #options: KvStateMachineOptions;
-  readonly #state: StateStore;
   readonly #tables: ShardTables;
   readonly #allTables: AllTables;
   readonly #runner: CommandRunner;
@@ -72,16 +66,12 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
   #restoring: Promise<void> = Promise.resolve();
   #restoreFailure: Error | null = null;
 
-  /**
-   * Opens the state that the database contains; see `StateStore`. Deadlines are read in the
-   * background.
-   */
+  /** Opens the state that the database contains, and reads its deadlines in the background. */
   constructor(options: KvStateMachineOptions) {
-    const { database, rowCache, shard, historyBytes, isWatched } = options;
-    this.shard = shard;
+    super(options);
+    const { historyBytes, isWatched } = options;
     this.#options = options;
-    const store = new StateStore(database, shard, rowCache, options.filters);
-    this.#state = store;
+    const store = this.state;
     const tables = tablesOf(store, options, () => this.#floor);
     this.#tables = tables;
     this.#allTables = new AllTables(tables);
@@ -103,17 +93,9 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
     return this.#tables.arcs.ownership;
   }
 
-  get appliedIndex(): LogIndex {
-    return this.#state.appliedIndex;
-  }
-
   /** The place in the history of changes; see `StateStore.position`. */
   get position(): LogIndex {
-    return this.#state.position;
-  }
-
-  get revision(): Revision {
-    return this.#state.revision;
+    return this.state.position;
   }
 
   /** No change at or below this revision is still to come. */
@@ -122,29 +104,12 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
     return Math.min(this.revision, ...prepared);
   }
 
-  get digest(): string {
-    this.flush();
-    return this.#state.digest;
-  }
-
-  get rows(): RowCheck {
-    return this.#state.rows;
-  }
-
-  get keyCount(): StateStore["keyCount"] {
-    return this.#state.keyCount;
-  }
-
-  get isDirty(): boolean {
-    return this.#state.isDirty;
+  get keyCount(): KeyCount {
+    return this.state.keyCount;
   }
 
   get featureLevel(): FeatureLevel {
     return this.#tables.features.level;
-  }
-
-  get unstagedBytes(): number {
-    return this.#state.unstagedBytes;
   }
 
   /** Whether a restore has stored only a part of the shard's records. Nobody may read them. */
@@ -186,12 +151,12 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
 
   apply(entry: Entry, configuration: Configuration): readonly AppliedOutcome[] {
     const before = this.position;
-    return this.#state.attempt(entry, configuration, () => this.#applyEntry(entry, before));
+    return this.state.attempt(entry, configuration, () => this.#applyEntry(entry, before));
   }
 
   #applyEntry(entry: Entry, before: LogIndex): readonly AppliedOutcome[] {
     const wasLoading = this.isLoading;
-    const wasClosed = this.#tables.restore.gate.isClosed;
+    const wasClosed = this.isClosed;
     const { lastMove } = this.ownership;
     const { position } = this;
     if (position > before + 1) {
@@ -214,12 +179,12 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
     if (isAligned || (wasLoading && !this.isLoading)) {
       // Keys have come or gone without events, so watchers read the state anew. Clients could renew
       // nothing meanwhile, so the remaining times begin now.
-      this.#beginAnew(LogIndex(position - 1), wasLoading);
+      this.#resetDerivedState(LogIndex(position - 1), wasLoading);
     } else if (hasChanges) {
       this.history.add(position, events);
       this.#tables.queues.changed(events);
     }
-    if (wasClosed && !wasLoading && !this.#tables.restore.gate.isClosed) {
+    if (wasClosed && !wasLoading && !this.isClosed) {
       // Clients could renew nothing meanwhile.
       this.restartDeadlines();
     }
@@ -238,30 +203,25 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
     return {
       kind: command.type,
       transaction: isCommit ? command.id : undefined,
-      rows: () => keysOf(command).flatMap((key) => this.#state.get(stateTable.keys, key) ?? []),
+      rows: () => keysOf(command).flatMap((key) => this.state.get(stateTable.keys, key) ?? []),
     };
   }
 
-  flush(): void {
-    this.#state.unlessTorn(() => this.#allTables.flush());
-  }
-
-  stage(batch: StateRecords): void {
-    this.flush();
-    this.#state.stage(batch);
+  override flush(): void {
+    this.state.unlessTorn(() => this.#allTables.flush());
   }
 
   onDurable(): void {
     const lastApplied = this.position;
-    if (this.#state.onDurable()) {
+    if (this.state.onDurable()) {
       this.#allTables.reload();
       this.#options.onUnlocked?.(null);
-      this.#beginAnew(lastApplied);
+      this.#resetDerivedState(lastApplied);
     }
   }
 
   /** Forgets what this replica has derived from the changes up to `lastApplied`. */
-  #beginAnew(lastApplied: LogIndex, keepsDelays = false): void {
+  #resetDerivedState(lastApplied: LogIndex, keepsDelays = false): void {
     this.#tables.queues.reload();
     this.history.reset(this.position, this.revision);
     this.restartDeadlines(keepsDelays);
@@ -271,7 +231,7 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
   /** Lets every deadline begin now, with the remaining time that the state has recorded. */
   restartDeadlines(keepsDelays = true): void {
     // The deadlines are read from the rows, and the latest changes of locks have none yet.
-    if (!this.#state.isTorn) {
+    if (!this.state.isTorn) {
       this.#tables.locks.flush();
     }
     // Nobody renews a delay, so the time on a standby counts.
@@ -287,24 +247,10 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
     if (this.#restoreFailure !== null) {
       throw this.#restoreFailure;
     }
-    const { isClosed } = this.#tables.restore.gate;
-    if (this.isLoading || isClosed || this.#options.isTimeStopped?.() === true) {
+    if (this.isLoading || this.isClosed || this.#options.isTimeStopped?.() === true) {
       return this.#options.isStandby?.() === true ? this.#due.ofStandby() : [];
     }
     return this.#due.take(limit, scope);
-  }
-
-  snapshot(): SnapshotReader {
-    return this.#state.snapshot();
-  }
-
-  receiveSnapshot(): SnapshotReceiver {
-    const { database, store } = this.#options;
-    return new SnapshotReceiver(database, store, this.shard);
-  }
-
-  install(batch: DatabaseTurnBatch, received: SnapshotReceiver): void {
-    this.#state.install(batch, received);
   }
 
   /** Returns all rows as they are now, for a backup. The caller must close the result. */
@@ -313,14 +259,9 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
     return freezeShard(this.#tables);
   }
 
-  /** Resolves to the approximate size of the shard on this node's disk in bytes. */
-  sizeOnDisk(): Promise<number> {
-    return this.#state.sizeOnDisk();
-  }
-
   /** Estimates the size of a query's result; see `answerBytesOf`. Takes microseconds. */
   answerBytesOf(query: Query): number {
-    return answerBytesOf(query, this.#state);
+    return answerBytesOf(query, this.state);
   }
 
   /** Returns the current record of a key, or null. Takes microseconds. */
@@ -343,7 +284,7 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
 
   /** Returns the size of the row of a key, or 0 if it has none. */
   storedBytesOf(key: Uint8Array): number {
-    return this.#state.lengthOf(stateTable.keys, key);
+    return this.state.lengthOf(stateTable.keys, key);
   }
 
   /**
@@ -380,7 +321,7 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
       this.#running = envelope.command;
       const outcome = this.#runner.run(envelope, entry.index);
       this.#running = null;
-      this.#state.endCommand();
+      this.state.endCommand();
       return outcome;
     });
   }
@@ -390,7 +331,7 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
     const own = this.#restores;
     this.#restoreFailure = null;
     const isCurrent = (): boolean => own === this.#restores;
-    const restoring = restoreDeadlines(this.#state, this.#tables.deadlines, isCurrent);
+    const restoring = restoreDeadlines(this.state, this.#tables.deadlines, isCurrent);
     this.#restoring = restoring.catch((error: unknown) => {
       this.#restoreFailure = new Error("reading the deadlines of the state failed", {
         cause: error,

@@ -1,28 +1,15 @@
 import type { FeatureLevel } from "../../cluster/feature-level.ts";
-import type { LogIndex, ShardId } from "../../cluster/types.ts";
+import type { LogIndex } from "../../cluster/types.ts";
 import type { PastMove } from "../commands/arc-commands.ts";
 import type { ChangeEvent } from "../commands/commands.ts";
 import type { FeedStamp } from "../commands/entry-payload.ts";
-import type { Database } from "../disk/database.ts";
-import type { DatabaseLogStore } from "../log/database-log-store.ts";
-import type { FilterPool } from "../state/known-rows.ts";
-import type { RowCache } from "../state/row-cache.ts";
 import type { StateLimits } from "../state/state-limits.ts";
+import type { StoredMachineOptions } from "../state/stored-machine.ts";
 import type { KeyLock } from "../transactions/key-locks.ts";
 import type { DeadlineOptions } from "./deadlines/deadlines.ts";
 
 /** Dependencies and settings of the state machine of a data shard. */
-export interface KvStateMachineOptions {
-  readonly database: Database;
-  /** The store that provides generations for received snapshots. */
-  readonly store: DatabaseLogStore;
-  /**
-   * Cache shared by all state machines of the node, or null to read every row from the database.
-   */
-  readonly rowCache: RowCache | null;
-  /** Without filters, each missing row costs a read. */
-  readonly filters?: FilterPool;
-  readonly shard: ShardId;
+export interface KvStateMachineOptions extends StoredMachineOptions {
   readonly limits: StateLimits;
   readonly deadlines: DeadlineOptions;
   /** Returns the maximum size of the change history in bytes; see `ChangeHistory`. */

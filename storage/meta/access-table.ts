@@ -110,7 +110,7 @@ export class AccessTable {
     this.#write(stateTable.users, before.users, state.users, writeUser);
     this.#write(stateTable.roles, before.roles, state.roles, writeVersioned(roleField.write));
     const head = { ...state, answers: this.#answers };
-    this.#rows.put(this.#rows.find(stateTable.access, soleRow), writeHead, head);
+    this.#rows.write(stateTable.access, soleRow, writeHead, head);
   }
 
   /** Writes and deletes the rows in which `next` differs from `before`. */
@@ -125,7 +125,7 @@ export class AccessTable {
     }
     for (const [name, value] of next) {
       if (before.get(name) !== value) {
-        this.#rows.put(this.#rows.find(table, keyOf(name)), write, value);
+        this.#rows.write(table, keyOf(name), write, value);
       }
     }
     for (const name of before.keys()) {

@@ -1,5 +1,4 @@
 import { bytes, versioned } from "../codec/fields.ts";
-import { decodeWith } from "../codec/wire-codec.ts";
 import { isRestoring, markField, type RestoreMark } from "../commands/restore-commands.ts";
 import type { StateStore } from "../state/state-store.ts";
 import { soleRow, stateTable } from "../state/state-tables.ts";
@@ -34,22 +33,18 @@ export class MarkTable {
 
   /** See `RestoreMarkCommand.users`. */
   get users(): Uint8Array {
-    const body = this.#rows.get(stateTable.restoreMark, usersRow);
-    return body === null ? new Uint8Array(0) : decodeWith(usersField.read, body);
+    return this.#rows.read(stateTable.restoreMark, usersRow, usersField.read) ?? new Uint8Array(0);
   }
 
   /** Reads the mark from the current state. */
   reload(): void {
-    const body = this.#rows.get(stateTable.restoreMark, soleRow);
-    this.#mark = body === null ? null : decodeWith(rowField.read, body);
-    const closure = this.#rows.get(stateTable.restoreMark, closureRow);
-    this.#closure = closure === null ? null : decodeWith(closureRowField.read, closure);
+    this.#mark = this.#rows.read(stateTable.restoreMark, soleRow, rowField.read);
+    this.#closure = this.#rows.read(stateTable.restoreMark, closureRow, closureRowField.read);
   }
 
   putClosure(closure: Closure): void {
     this.#closure = closure;
-    const row = this.#rows.find(stateTable.restoreMark, closureRow);
-    this.#rows.put(row, closureRowField.write, closure);
+    this.#rows.write(stateTable.restoreMark, closureRow, closureRowField.write, closure);
   }
 
   /** Stores a mark. Returns false if it is not the successor of the stored mark. */
@@ -58,9 +53,9 @@ export class MarkTable {
       return false;
     }
     this.#mark = mark;
-    this.#rows.put(this.#rows.find(stateTable.restoreMark, soleRow), rowField.write, mark);
+    this.#rows.write(stateTable.restoreMark, soleRow, rowField.write, mark);
     if (users !== undefined && users.length > 0) {
-      this.#rows.put(this.#rows.find(stateTable.restoreMark, usersRow), usersField.write, users);
+      this.#rows.write(stateTable.restoreMark, usersRow, usersField.write, users);
     } else if ((users !== undefined || !isRestoring(mark)) && this.users.length > 0) {
       this.#rows.delete(this.#rows.find(stateTable.restoreMark, usersRow));
     }

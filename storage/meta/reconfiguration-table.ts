@@ -2,6 +2,7 @@ import {
   type Reconfiguration,
   isActive,
   isRingChange,
+  type RingChange,
   reconfigurationLimits,
 } from "../../cluster/sharding/reconfiguration.ts";
 import { ByteReader } from "../codec/wire-codec.ts";
@@ -24,8 +25,13 @@ export class ReconfigurationTable {
   }
 
   /** All reconfigurations, oldest first. Every change creates a new list. */
-  get reconfigurations(): readonly Reconfiguration[] {
+  get all(): readonly Reconfiguration[] {
     return this.#reconfigurations;
+  }
+
+  /** The running reconfigurations that move keys between shards. */
+  get activeRingChanges(): readonly RingChange[] {
+    return this.#reconfigurations.filter(isRingChange).filter(isActive);
   }
 
   /** Reads all reconfigurations again. Call it when a snapshot has replaced the state. */
@@ -74,13 +80,14 @@ export class ReconfigurationTable {
       this.#state.delete(this.#state.find(stateTable.reconfigurations, keyOf(id)));
     }
     this.#reconfigurations = reconfigurations.filter((other) => !dropped.includes(other));
-    this.#state.put(
-      this.#state.find(stateTable.reconfigurations, keyOf(reconfiguration.id)),
+    this.#state.write(
+      stateTable.reconfigurations,
+      keyOf(reconfiguration.id),
       reconfigurationField.write,
       next,
     );
     const ids = this.#reconfigurations.map(({ id }) => id);
-    this.#state.put(this.#state.find(stateTable.reconfigurationIds, soleRow), idList.write, ids);
+    this.#state.write(stateTable.reconfigurationIds, soleRow, idList.write, ids);
   }
 
   #read<T>(table: number, key: Uint8Array, read: (reader: ByteReader) => T): T | null {

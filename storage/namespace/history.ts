@@ -64,11 +64,11 @@ export class NamespaceHistory {
 
   /** Reads the counters from the current state, and forgets all pages. */
   reload(): void {
-    const body = this.#store.get(stateTable.namespaceCounters, soleRow);
-    this.counters = body === null ? { ...firstCounters } : decodeWith(countersField.read, body);
+    this.counters = this.#store.read(stateTable.namespaceCounters, soleRow, countersField.read) ?? {
+      ...firstCounters,
+    };
     this.#savedRevision = this.counters.revision;
-    const skips = this.#store.get(stateTable.namespaceGaps, soleRow);
-    this.#skips = skips === null ? [] : decodeWith(skipsField.read, skips);
+    this.#skips = this.#store.read(stateTable.namespaceGaps, soleRow, skipsField.read) ?? [];
     this.#keys.reload();
     this.#leaseKeys.reload();
   }
@@ -89,8 +89,7 @@ export class NamespaceHistory {
       "a namespace compacts only revisions that it has, and sweeps only compacted ones",
     );
     this.#savedRevision = revision;
-    const row = this.#store.find(stateTable.namespaceCounters, soleRow);
-    this.#store.put(row, countersField.write, this.counters);
+    this.#store.write(stateTable.namespaceCounters, soleRow, countersField.write, this.counters);
   }
 
   /** Returns the newest change of a key, which may be a deletion. */
@@ -103,8 +102,7 @@ export class NamespaceHistory {
     if (at.revision > this.counters.revision) {
       return this.#pending[at.sub] ?? null;
     }
-    const body = this.#store.get(stateTable.namespaceChanges, keyOfPosition(at));
-    return body === null ? null : decodeWith(changeField.read, body);
+    return this.#store.read(stateTable.namespaceChanges, keyOfPosition(at), changeField.read);
   }
 
   /** Returns the position after that of `change`. A revision without changes may begin a gap. */
@@ -156,20 +154,17 @@ export class NamespaceHistory {
     this.#skips = [...kept, { first: counters.revision + 1, end }];
     counters.revision = end;
     counters.compacted = Math.max(counters.compacted, kept.at(-skipsMax)?.end ?? -1);
-    const row = this.#store.find(stateTable.namespaceGaps, soleRow);
-    this.#store.put(row, skipsField.write, this.#skips);
+    this.#store.write(stateTable.namespaceGaps, soleRow, skipsField.write, this.#skips);
   }
 
   /** Returns the revision after the gap that begins at this one, or null if none begins here. */
   endOfGap(revision: number): number | null {
-    const gap = this.#store.get(stateTable.namespaceGaps, keyOfNumber(revision));
-    return gap && decodeWith(uint.read, gap);
+    return this.#store.read(stateTable.namespaceGaps, keyOfNumber(revision), uint.read);
   }
 
   /** Notes that the changes from the revision `first` to before `end` are unknown. */
   noteGap(first: number, end: number): void {
-    const row = this.#store.find(stateTable.namespaceGaps, keyOfNumber(first));
-    this.#store.put(row, uint.write, end);
+    this.#store.write(stateTable.namespaceGaps, keyOfNumber(first), uint.write, end);
   }
 
   /** Returns the key as it was at a position, or now. Null if it did not exist. */

@@ -1,5 +1,4 @@
 import type { Term } from "../../cluster/types.ts";
-import { decodeWith } from "../codec/wire-codec.ts";
 import { DeadlineHeap, type HeapItem } from "../state/deadline-heap.ts";
 import type { StateStore } from "../state/state-store.ts";
 import { soleRow, stateTable } from "../state/state-tables.ts";
@@ -57,8 +56,7 @@ export class Leases {
   }
 
   get(id: bigint): LeaseRow | null {
-    const body = this.#store.get(stateTable.namespaceLeases, bytesOfId(id));
-    return body === null ? null : decodeWith(leaseField.read, body);
+    return this.#store.read(stateTable.namespaceLeases, bytesOfId(id), leaseField.read);
   }
 
   remainingMs(id: bigint, { ttlSeconds }: LeaseRow): number {

@@ -2,36 +2,20 @@ import type {
   AppliedResult,
   DueScope,
   FailedCommand,
-  SnapshotReader,
   StateMachine,
 } from "../../cluster/multiraft/interfaces/state-machine.ts";
 import { hasFeature } from "../../cluster/feature-level.ts";
 import { jumped } from "../../cluster/jumps.ts";
 import { eraOf } from "../../cluster/raft/force.ts";
-import type {
-  Configuration,
-  Entry,
-  LogIndex,
-  Revision,
-  ShardId,
-  Term,
-} from "../../cluster/types.ts";
+import type { Configuration, Entry, Revision, Term } from "../../cluster/types.ts";
 import { CodecError, decodeWith, encodeWith } from "../codec/wire-codec.ts";
 import { decodeCommandEnvelope } from "../commands/command-codec.ts";
 import { decodeEntryPayload, type FeedStamp } from "../commands/entry-payload.ts";
-import type { Database } from "../disk/database.ts";
 import { StoredFeed } from "../feed/feed.ts";
-import type { DatabaseLogStore } from "../log/database-log-store.ts";
-import type { StateRecords } from "../log/database-state-batch.ts";
-import type { DatabaseTurnBatch } from "../log/database-turn-batch.ts";
 import { RetryWindows } from "../retries/retry-windows.ts";
-import { SnapshotReceiver } from "../snapshot/receiver.ts";
-import type { FilterPool } from "../state/known-rows.ts";
-import type { RowCache } from "../state/row-cache.ts";
-import type { RowCheck } from "../state/row-check.ts";
 import { applyReadable, ShardFeatures } from "../state/shard-features.ts";
 import { stateLimits } from "../state/state-limits.ts";
-import { StateStore } from "../state/state-store.ts";
+import { StoredMachine, type StoredMachineOptions } from "../state/stored-machine.ts";
 import { applyCommand } from "./commands.ts";
 import { type FrozenNamespace, frozenTables } from "./frozen-namespace.ts";
 import { NamespaceHistory } from "./history.ts";
@@ -46,13 +30,7 @@ import { idle, NamespaceDueCommands, type NamespaceDueOptions } from "./due-comm
 import { WriteGate } from "../state/write-gate.ts";
 
 /** Dependencies and settings of the state machine of a namespace. */
-export interface NamespaceMachineOptions extends NamespaceDueOptions {
-  readonly database: Database;
-  /** The store that provides generations for received snapshots. */
-  readonly store: DatabaseLogStore;
-  readonly rowCache: RowCache | null;
-  readonly filters?: FilterPool;
-  readonly shard: ShardId;
+export interface NamespaceMachineOptions extends StoredMachineOptions, NamespaceDueOptions {
   /** Returns whether no lease may end, because a restore keeps clients out of the cluster. */
   readonly isTimeStopped: () => boolean;
   /** Returns the stamp that this node would give a log entry now. */
@@ -78,38 +56,34 @@ export class AppliedNamespaceOutcome implements AppliedResult {
   }
 }
 
-/** State machine of a namespace: keys with their history, and leases. */
-export class NamespaceMachine implements StateMachine<DatabaseTurnBatch, SnapshotReceiver> {
+/**
+ * State machine of a namespace: keys with their history, and leases. Its `revision` is always 0,
+ * because a namespace takes no part in the revisions of the data shards.
+ */
+export class NamespaceMachine extends StoredMachine implements StateMachine {
   /** Only log entries may change it. */
   readonly feed: StoredFeed;
   readonly #options: NamespaceMachineOptions;
-  readonly #state: StateStore;
   readonly #tables: NamespaceTables;
   readonly #windows: RetryWindows;
-  readonly #upkeep: NamespaceDueCommands;
+  readonly #due: NamespaceDueCommands;
   #hasNewCounters = false;
   /** The type of the command that is being applied. It stays if that throws. */
   #runningKind: string | null = null;
   #wasTimeStopped = false;
 
-  /** Opens the state that the database contains; see `StateStore`. */
   constructor(options: NamespaceMachineOptions) {
+    super(options);
     this.#options = options;
-    this.#state = new StateStore(
-      options.database,
-      options.shard,
-      options.rowCache,
-      options.filters,
-    );
-    const history = new NamespaceHistory(this.#state);
+    const history = new NamespaceHistory(this.state);
     this.#tables = {
       history,
-      leases: new Leases(this.#state, history, options.clock),
-      deletion: new LongDeletion(this.#state, history),
-      features: new ShardFeatures(this.#state),
-      gate: new WriteGate(this.#state),
+      leases: new Leases(this.state, history, options.clock),
+      deletion: new LongDeletion(this.state, history),
+      features: new ShardFeatures(this.state),
+      gate: new WriteGate(this.state),
     };
-    this.feed = new StoredFeed(this.#state, () => this.ownRevision);
+    this.feed = new StoredFeed(this.state, () => this.ownRevision);
     history.onChange = ({ key, createRevision, version, lease, value }, revision) => {
       if (this.feed.isOn) {
         const ttlSeconds = lease === 0n ? 0 : (this.#tables.leases.get(lease)?.ttlSeconds ?? 0);
@@ -117,8 +91,8 @@ export class NamespaceMachine implements StateMachine<DatabaseTurnBatch, Snapsho
         this.feed.add({ type: "version", key, ...numbers, lease, value });
       }
     };
-    this.#windows = new RetryWindows(this.#state, stateLimits);
-    this.#upkeep = new NamespaceDueCommands(this.#tables, options);
+    this.#windows = new RetryWindows(this.state, stateLimits);
+    this.#due = new NamespaceDueCommands(this.#tables, options);
   }
 
   get status(): NamespaceStatus {
@@ -139,35 +113,13 @@ export class NamespaceMachine implements StateMachine<DatabaseTurnBatch, Snapsho
     return this.#tables.deletion.remainder !== null;
   }
 
-  get appliedIndex(): LogIndex {
-    return this.#state.appliedIndex;
-  }
-
-  /** Always 0: a namespace takes no part in the revisions of the data shards. */
-  get revision(): Revision {
-    return this.#state.revision;
-  }
-
-  get digest(): string {
-    this.flush();
-    return this.#state.digest;
-  }
-
-  get rows(): RowCheck {
-    return this.#state.rows;
-  }
-
   /** Whether another cluster may have newer values, because this one is closed. */
   get isClosed(): boolean {
     return this.#tables.gate.isClosed;
   }
 
-  get isDirty(): boolean {
-    return this.#state.isDirty;
-  }
-
-  get unstagedBytes(): number {
-    return this.#state.unstagedBytes + this.#tables.history.changedBytes;
+  override get unstagedBytes(): number {
+    return this.state.unstagedBytes + this.#tables.history.changedBytes;
   }
 
   /** Resolves when the query `leases` can be answered. */
@@ -176,7 +128,7 @@ export class NamespaceMachine implements StateMachine<DatabaseTurnBatch, Snapsho
   }
 
   apply(entry: Entry, configuration: Configuration): readonly AppliedResult[] {
-    return this.#state.attempt(entry, configuration, () => this.#applyEntry(entry));
+    return this.state.attempt(entry, configuration, () => this.#applyEntry(entry));
   }
 
   #applyEntry(entry: Entry): readonly AppliedResult[] {
@@ -186,21 +138,21 @@ export class NamespaceMachine implements StateMachine<DatabaseTurnBatch, Snapsho
     const before = this.completeRevision;
     this.#hasNewCounters = true;
     const wasLoading = this.#tables.history.counters.isLoading;
-    const results = applyReadable(this.#options.shard, entry.index, () => {
+    const results = applyReadable(this.shard, entry.index, () => {
       const { commands, stamp, floor } = decodeEntryPayload(entry.payload);
       this.feed.begin(stamp);
       this.#tables.deletion.step();
-      this.#state.endCommand();
+      this.state.endCommand();
       return commands.map((bytes) => {
         const result = this.#run(bytes, entry, floor);
         this.#runningKind = null;
-        this.#state.endCommand();
+        this.state.endCommand();
         return result;
       });
     });
     this.feed.end(!wasLoading && !this.#tables.history.counters.isLoading);
     if (this.completeRevision !== before) {
-      this.#upkeep.sample();
+      this.#due.sample();
       this.#options.onRevision(this.completeRevision);
     }
     return results;
@@ -220,17 +172,12 @@ export class NamespaceMachine implements StateMachine<DatabaseTurnBatch, Snapsho
     return answerQuery(this.#tables, query);
   }
 
-  flush(): void {
-    this.#state.unlessTorn(() => this.#flushTables());
-  }
-
-  stage(batch: StateRecords): void {
-    this.flush();
-    this.#state.stage(batch);
+  override flush(): void {
+    this.state.unlessTorn(() => this.#flushTables());
   }
 
   onDurable(): void {
-    if (this.#state.onDurable()) {
+    if (this.state.onDurable()) {
       this.#hasNewCounters = false;
       this.#tables.history.reload();
       this.#tables.leases.restart();
@@ -244,7 +191,7 @@ export class NamespaceMachine implements StateMachine<DatabaseTurnBatch, Snapsho
   }
 
   get hasBacklog(): boolean {
-    return this.#upkeep.hasBacklog;
+    return this.#due.hasBacklog;
   }
 
   dueCommands(limit: number, term: Term, scope: DueScope = "all"): readonly Uint8Array[] {
@@ -258,33 +205,15 @@ export class NamespaceMachine implements StateMachine<DatabaseTurnBatch, Snapsho
       leases.renewAll();
     }
     this.#wasTimeStopped = isStopped;
-    const due = isStopped && !this.isBusy ? [] : this.#upkeep.due(limit, this.appliedIndex, scope);
+    const due = isStopped && !this.isBusy ? [] : this.#due.due(limit, this.appliedIndex, scope);
     const commands = due.length === 0 && this.feed.needsEntry(this.#options.stamp) ? [idle] : due;
     return commands.map((command) => encodeWith(envelopeField.write, { request: null, command }));
-  }
-
-  snapshot(): SnapshotReader {
-    return this.#state.snapshot();
-  }
-
-  receiveSnapshot(): SnapshotReceiver {
-    const { database, store, shard } = this.#options;
-    return new SnapshotReceiver(database, store, shard);
-  }
-
-  install(batch: DatabaseTurnBatch, received: SnapshotReceiver): void {
-    this.#state.install(batch, received);
   }
 
   /** Returns all rows as they are now, for a backup. The caller must close the result. */
   freeze(): FrozenNamespace {
     this.flush();
-    return { state: this.#state.freeze(frozenTables), remainder: this.#tables.deletion.remainder };
-  }
-
-  /** Resolves to the approximate size of the shard on this node's disk in bytes. */
-  sizeOnDisk(): Promise<number> {
-    return this.#state.sizeOnDisk();
+    return { state: this.state.freeze(frozenTables), remainder: this.#tables.deletion.remainder };
   }
 
   #run(bytes: Uint8Array, entry: Entry, floor: Revision): AppliedResult {

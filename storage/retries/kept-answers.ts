@@ -167,8 +167,7 @@ export class KeptAnswers {
     this.#clients.clear();
     this.#oldest = null;
     this.#open = null;
-    const mixed = this.#store.get(stateTable.answerTotals, mixedKey);
-    this.#mixedBelow = mixed && decodeWith(mixedField.read, mixed);
+    this.#mixedBelow = this.#store.read(stateTable.answerTotals, mixedKey, mixedField.read);
   }
 
   /** Looks for the answer to a key. Only a log entry may call it. */
@@ -309,11 +308,7 @@ export class KeptAnswers {
     this.#clients.clear();
     if (this.#isChanged) {
       this.#isChanged = false;
-      this.#store.put(
-        this.#store.find(stateTable.answerTotals, soleRow),
-        totalsField.write,
-        this.#totals,
-      );
+      this.#store.write(stateTable.answerTotals, soleRow, totalsField.write, this.#totals);
     }
   }
 
@@ -392,7 +387,7 @@ export class KeptAnswers {
   #setMixedBelow(page: number): void {
     if (page !== this.#mixedBelow) {
       this.#mixedBelow = page;
-      this.#store.put(this.#store.find(stateTable.answerTotals, mixedKey), mixedField.write, page);
+      this.#store.write(stateTable.answerTotals, mixedKey, mixedField.write, page);
     }
   }
 
@@ -467,8 +462,7 @@ export class KeptAnswers {
     if (changed !== undefined) {
       return changed;
     }
-    const body = this.#store.get(stateTable.answerClients, Buffer.from(client));
-    return body === null ? 0 : decodeWith(bytesField.read, body);
+    return this.#store.read(stateTable.answerClients, Buffer.from(client), bytesField.read) ?? 0;
   }
 
   #readOldest(): Page {

@@ -54,8 +54,10 @@ export class RememberedKeys {
 
   /** Reads the bounds of the queue from the current state. */
   reload(): void {
-    const body = this.#store.get(stateTable.idempotencyBounds, soleRow);
-    const bounds = body === null ? { head: 0, tail: 0 } : decodeWith(boundsField.read, body);
+    const bounds = this.#store.read(stateTable.idempotencyBounds, soleRow, boundsField.read) ?? {
+      head: 0,
+      tail: 0,
+    };
     this.#head = bounds.head;
     this.#tail = bounds.tail;
     this.#areBoundsDirty = false;
@@ -116,8 +118,10 @@ export class RememberedKeys {
   flush(): void {
     if (this.#areBoundsDirty) {
       this.#areBoundsDirty = false;
-      const row = this.#store.find(stateTable.idempotencyBounds, soleRow);
-      this.#store.put(row, boundsField.write, { head: this.#head, tail: this.#tail });
+      this.#store.write(stateTable.idempotencyBounds, soleRow, boundsField.write, {
+        head: this.#head,
+        tail: this.#tail,
+      });
     }
   }
 

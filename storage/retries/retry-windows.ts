@@ -105,8 +105,7 @@ export class RetryWindows {
   /** Writes the windows that have changed since the last call. */
   flush(): void {
     for (const window of this.#touched) {
-      const row = this.#store.find(stateTable.retryWindows, Buffer.from(window.name));
-      this.#store.put(row, writeWindow, window);
+      this.#store.write(stateTable.retryWindows, Buffer.from(window.name), writeWindow, window);
     }
     this.#touched.clear();
     if (this.#isDirectoryDirty) {

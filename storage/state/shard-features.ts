@@ -6,7 +6,7 @@ import {
 } from "../../cluster/feature-level.ts";
 import type { LogIndex, ShardId } from "../../cluster/types.ts";
 import * as field from "../codec/fields.ts";
-import { CodecError, decodeWith } from "../codec/wire-codec.ts";
+import { CodecError } from "../codec/wire-codec.ts";
 import { readFeatureLevel } from "../commands/record-codec.ts";
 import { StoreFailure } from "../disk/failure.ts";
 import { soleRow, stateTable } from "./state-tables.ts";
@@ -38,15 +38,15 @@ export class ShardFeatures {
 
   /** Reads the level from the current state. */
   reload(): void {
-    const body = this.#store.get(stateTable.featureLevel, soleRow);
-    this.#level = body === null ? firstFeatureLevel : decodeWith(levelField.read, body);
+    this.#level =
+      this.#store.read(stateTable.featureLevel, soleRow, levelField.read) ?? firstFeatureLevel;
   }
 
   /** Raises the shard to this level, unless its level is already as high. */
   raiseTo(level: FeatureLevel): void {
     if (level > this.#level) {
       this.#level = level;
-      this.#store.put(this.#store.find(stateTable.featureLevel, soleRow), levelField.write, level);
+      this.#store.write(stateTable.featureLevel, soleRow, levelField.write, level);
     }
   }
 }

@@ -10,7 +10,8 @@ import {
   type ShardId,
   type Term,
 } from "../../cluster/types.ts";
-import type { ByteWriter } from "../codec/wire-codec.ts";
+import type { Field } from "../codec/fields.ts";
+import { type ByteReader, type ByteWriter, decodeWith } from "../codec/wire-codec.ts";
 import { sealBytes } from "../disk/checksum.ts";
 import type { Database, IterateOptions, SplitRecord } from "../disk/database.ts";
 import { sealOf, StateDigest } from "../disk/digest.ts";
@@ -319,6 +320,17 @@ export class StateStore {
   /** Returns the content of the row with this key, or null if it does not exist. */
   get(table: number, key: Uint8Array): Uint8Array | null {
     return this.body(this.find(table, key));
+  }
+
+  /** Returns the decoded content of the row with this key, or null if it does not exist. */
+  read<T>(table: number, key: Uint8Array, read: (reader: ByteReader) => T): T | null {
+    const body = this.get(table, key);
+    return body === null ? null : decodeWith(read, body);
+  }
+
+  /** Like `put`, for a row that the caller has not read. */
+  write<T>(table: number, key: Uint8Array, write: Field<T>["write"], value: T): void {
+    this.put(this.find(table, key), write, value);
   }
 
   /**

@@ -1,5 +1,4 @@
 import { struct, versioned } from "../codec/fields.ts";
-import { decodeWith } from "../codec/wire-codec.ts";
 import { type GateState, gateFields, isLaterGate } from "../commands/closure.ts";
 import type { StateStore } from "./state-store.ts";
 import { stateTable } from "./state-tables.ts";
@@ -28,8 +27,7 @@ export class WriteGate {
 
   /** Reads the gate from the current state. */
   reload(): void {
-    const body = this.#store.get(stateTable.restoreStage, gateRow);
-    this.#gate = body === null ? neverClosed : decodeWith(gateField.read, body);
+    this.#gate = this.#store.read(stateTable.restoreStage, gateRow, gateField.read) ?? neverClosed;
   }
 
   /** Ignores a lower number. A gate that has opened closes only with a higher one. */
@@ -37,8 +35,7 @@ export class WriteGate {
     const gate = { number, isClosed, standbyId };
     if (isLaterGate(gate, this.#gate)) {
       this.#gate = gate;
-      const row = this.#store.find(stateTable.restoreStage, gateRow);
-      this.#store.put(row, gateField.write, this.#gate);
+      this.#store.write(stateTable.restoreStage, gateRow, gateField.write, this.#gate);
     }
   }
 

@@ -105,7 +105,7 @@ export class ExpiryClock {
       return false;
     }
     this.#storedMs = toMs;
-    this.#store.put(this.#store.find(stateTable.expiryClock, soleRow), clockField.write, toMs);
+    this.#store.write(stateTable.expiryClock, soleRow, clockField.write, toMs);
     const offsetMs = Math.floor(toMs - this.#monotonic());
     // Checkpoints hold only for the reading of their leader, which may be behind this replica's.
     // In all other cases the reading stays, so that the time for a commit is not lost.

@@ -303,8 +303,7 @@ export class TtlGroups {
 
 /** Returns the name of the group with this id in a state, or null if it has no such group. */
 function groupNameIn(state: StateStore, id: Revision): Uint8Array | null {
-  const body = state.get(stateTable.groupNames, keyOfNumber(id));
-  return body === null ? null : decodeWith(nameField.read, body);
+  return state.read(stateTable.groupNames, keyOfNumber(id), nameField.read);
 }
 
 const noGroup: StoredGroup = {

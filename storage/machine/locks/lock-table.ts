@@ -1,6 +1,5 @@
 import { Revision } from "../../../cluster/types.ts";
 import { uint } from "../../codec/fields.ts";
-import { decodeWith } from "../../codec/wire-codec.ts";
 import type { Fence, LockParty, Result, ResultOf } from "../../commands/commands.ts";
 import {
   lockValueBytesMax,
@@ -557,12 +556,11 @@ class EndedLocks {
   endAll(revision: Revision): void {
     this.#flush();
     this.#before = revision;
-    this.#store.put(this.#store.find(stateTable.locksEnded, soleRow), uint.write, revision);
+    this.#store.write(stateTable.locksEnded, soleRow, uint.write, revision);
   }
 
   /** Reads the revision from the current state. */
   reload(): void {
-    const body = this.#store.get(stateTable.locksEnded, soleRow);
-    this.#before = body === null ? 0 : decodeWith(uint.read, body);
+    this.#before = this.#store.read(stateTable.locksEnded, soleRow, uint.read) ?? 0;
   }
 }

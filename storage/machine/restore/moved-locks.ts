@@ -1,6 +1,5 @@
 import { Revision } from "../../../cluster/types.ts";
 import { text, versioned } from "../../codec/fields.ts";
-import { decodeWith } from "../../codec/wire-codec.ts";
 import type { MovedLock, RestoreLocksCommand } from "../../commands/moved-locks.ts";
 import { remainingAt } from "../deadlines/expiry-clock.ts";
 import type { StateStore } from "../../state/state-store.ts";
@@ -57,8 +56,7 @@ export class MovedLocks {
 
   /** Reads the stamp from the current state. */
   reload(): void {
-    const body = this.#options.store.get(stateTable.restoreStage, stampRow);
-    this.#stamp = body === null ? null : decodeWith(stampField.read, body);
+    this.#stamp = this.#options.store.read(stateTable.restoreStage, stampRow, stampField.read);
   }
 
   load({ stamp, locks }: RestoreLocksCommand): void {

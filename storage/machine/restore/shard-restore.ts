@@ -1,5 +1,4 @@
 import * as field from "../../codec/fields.ts";
-import { decodeWith } from "../../codec/wire-codec.ts";
 import type { Command, ResultOf } from "../../commands/commands.ts";
 import {
   factsOfJob,
@@ -116,8 +115,9 @@ export class ShardRestore {
   reload(): void {
     this.gate.reload();
     this.#movedLocks.reload();
-    const body = this.#options.store.get(stateTable.restoreStage, soleRow);
-    this.#progress = body === null ? neverRestored : decodeWith(progressField.read, body);
+    this.#progress =
+      this.#options.store.read(stateTable.restoreStage, soleRow, progressField.read) ??
+      neverRestored;
     this.#options.store.stored.useCache(!this.isLoading);
   }
 
@@ -367,7 +367,7 @@ export class ShardRestore {
   #put(progress: RestoreProgress): void {
     const { store } = this.#options;
     this.#progress = progress;
-    store.put(store.find(stateTable.restoreStage, soleRow), progressField.write, progress);
+    store.write(stateTable.restoreStage, soleRow, progressField.write, progress);
   }
 }
 
