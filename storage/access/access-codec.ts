@@ -130,40 +130,36 @@ export function readAuthor(reader: ByteReader): AccessAuthor {
   return { kind };
 }
 
+const refusalField = field.oneOf("reason for a refusal", accessRefusals, "unsupported_version");
+
+/** The result of a change. */
+export const accessOutcomeField: Field<AccessOutcome> = new Field<AccessOutcome>(
+  (writer, outcome) => {
+    writer.u8(version);
+    writer.varuint(outcome.epoch);
+    writer.bool(outcome.type === "changed");
+    if (outcome.type === "changed") {
+      writer.bool(outcome.created);
+      return nullable.write(writer, outcome.tokenId);
+    }
+    refusalField.write(writer, outcome.code);
+    writer.string(outcome.reason);
+  },
+  (reader) => {
+    expectVersion(reader, version, "the result of a change of users");
+    const epoch = reader.varuint();
+    return reader.bool()
+      ? { type: "changed", epoch, created: reader.bool(), tokenId: nullable.read(reader) }
+      : { type: "refused", epoch, code: refusalField.read(reader), reason: reader.string() };
+  },
+);
+
 /** Encodes the result of a change. */
 export function encodeAccessOutcome(outcome: AccessOutcome): Uint8Array {
-  return encodeWith(writeAccessOutcome, outcome);
+  return encodeWith(accessOutcomeField.write, outcome);
 }
 
 /** Decodes the result of a change. Throws CodecError if `bytes` are not a result. */
 export function decodeAccessOutcome(bytes: Uint8Array): AccessOutcome {
-  return decodeWith(readAccessOutcome, bytes);
-}
-
-/** Writes the result of a change. */
-export function writeAccessOutcome(writer: ByteWriter, outcome: AccessOutcome): void {
-  writer.u8(version);
-  writer.varuint(outcome.epoch);
-  writer.bool(outcome.type === "changed");
-  if (outcome.type === "changed") {
-    writer.bool(outcome.created);
-    return nullable.write(writer, outcome.tokenId);
-  }
-  writer.u8(accessRefusals.indexOf(outcome.code));
-  writer.string(outcome.reason);
-}
-
-/** Reads the result of a change. */
-export function readAccessOutcome(reader: ByteReader): AccessOutcome {
-  expectVersion(reader, version, "the result of a change of users");
-  const epoch = reader.varuint();
-  if (reader.bool()) {
-    const created = reader.bool();
-    return { type: "changed", epoch, created, tokenId: nullable.read(reader) };
-  }
-  const code = accessRefusals[reader.u8()];
-  if (code === undefined) {
-    throw new CodecError("unsupported_version", "unknown reason for a refusal");
-  }
-  return { type: "refused", epoch, code, reason: reader.string() };
+  return decodeWith(accessOutcomeField.read, bytes);
 }

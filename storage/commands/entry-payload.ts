@@ -1,5 +1,5 @@
 import { Revision } from "../../cluster/types.ts";
-import { struct, uint } from "../codec/fields.ts";
+import * as field from "../codec/fields.ts";
 import { encodeWithSingleCopy } from "../codec/single-copy.ts";
 import {
   decodeWith,
@@ -37,6 +37,7 @@ export interface FeedStamp {
   readonly bytesMax: number;
 }
 
+const { struct, uint } = field;
 const [version, stampedVersion] = [1, 2];
 const stampField = struct<FeedStamp>({ atMs: uint, archived: uint, keepMs: uint, bytesMax: uint });
 
@@ -58,11 +59,7 @@ function writePayload(writer: ByteWriter, payload: EntryPayload): void {
     stampField.write(writer, payload.stamp);
   }
   writer.varuint(payload.floor);
-  writeList(writer, payload.commands, writeCommand);
-}
-
-function writeCommand(writer: ByteWriter, command: Uint8Array): void {
-  writer.bytes(command);
+  writeList(writer, payload.commands, field.bytes.write);
 }
 
 /**
@@ -77,10 +74,9 @@ function readPayload(reader: ByteReader): EntryPayload {
   if (stamp === undefined) {
     expectVersion(reader, version, "an entry");
   }
-  const payload = { floor: Revision(reader.varuint()), commands: readList(reader, readCommand) };
+  const payload = {
+    floor: Revision(reader.varuint()),
+    commands: readList(reader, field.bytes.read),
+  };
   return stamp === undefined ? payload : { ...payload, stamp };
-}
-
-function readCommand(reader: ByteReader): Uint8Array {
-  return reader.bytes();
 }

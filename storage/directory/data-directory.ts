@@ -119,9 +119,11 @@ export class DataDirectory {
       }
       const store = join(path, "log");
       log = await openDatabase(options, { store, sizes: sizes.log, identity: begun, damage });
-      await (begun.isComplete
-        ? checkInstance(store, log, begun, damage)
-        : completeStore(path, state, log, begun));
+      if (begun.isComplete) {
+        await checkInstance(store, log, begun, damage);
+      } else {
+        await completeStore(path, state, log, begun);
+      }
       const incarnation = begun.incarnation + randomInt(1, incarnationStepMax + 1);
       const identity = { ...begun, isComplete: true, isOldFormat: false, incarnation };
       // This write also ends a migration. Before it, the copy of the journal does not count.

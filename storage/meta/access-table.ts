@@ -8,22 +8,15 @@ import {
   type User,
 } from "../access/access.ts";
 import {
-  readAccessOutcome,
+  accessOutcomeField,
   roleField,
   userField,
   wholeUserField,
-  writeAccessOutcome,
 } from "../access/access-codec.ts";
+import { bool, Field, list, struct, text, uint, versioned } from "../codec/fields.ts";
 import { changeAccess, withoutUsers, withRestored } from "./access-rules.ts";
 import type { RestoredAccess } from "../commands/restore-commands.ts";
-import {
-  ByteReader,
-  CodecError,
-  expectVersion,
-  readList,
-  writeList,
-  type ByteWriter,
-} from "../codec/wire-codec.ts";
+import { ByteReader, CodecError, type ByteWriter } from "../codec/wire-codec.ts";
 import type { StateStore } from "../state/state-store.ts";
 import { soleRow, stateTable } from "../state/state-tables.ts";
 
@@ -33,9 +26,6 @@ const settingsVersion = 2;
 /** Number of changes whose answers are kept. A node repeats a command for a few seconds at most. */
 const answersMax = 32;
 
-/** The answers to the latest changes, oldest first, by the ids of their commands. */
-type Answers = ReadonlyMap<string, AccessOutcome>;
-
 /**
  * The users and roles in the meta shard. Each user and each role has a row. One row has the epoch,
  * all names and the answers to the latest changes.
@@ -43,7 +33,8 @@ type Answers = ReadonlyMap<string, AccessOutcome>;
 export class AccessTable {
   readonly #rows: StateStore;
   #state: AccessState = openAccess;
-  #answers: Answers = new Map();
+  /** The answers to the latest changes, oldest first, with the ids of their commands. */
+  #answers: readonly { id: string; outcome: AccessOutcome }[] = [];
 
   constructor(rows: StateStore) {
     this.#rows = rows;
@@ -57,7 +48,7 @@ export class AccessTable {
 
   /** Reads all rows again. Call it when a snapshot has replaced the state. */
   reload(): void {
-    const head = this.#read(stateTable.access, soleRow, readVersioned(readHead));
+    const head = this.#read(stateTable.access, soleRow, headField.read);
     this.#state =
       head === null
         ? openAccess
@@ -65,9 +56,9 @@ export class AccessTable {
             epoch: head.epoch,
             isOn: head.isOn,
             users: this.#named(stateTable.users, head.users, readUser),
-            roles: this.#named(stateTable.roles, head.roles, readVersioned(roleField.read)),
+            roles: this.#named(stateTable.roles, head.roles, roleRowField.read),
           };
-    this.#answers = head?.answers ?? new Map();
+    this.#answers = head?.answers ?? [];
   }
 
   /**
@@ -76,9 +67,9 @@ export class AccessTable {
    */
   apply(command: AccessCommand): AccessOutcome {
     const { id } = command;
-    const earlier = this.#answers.get(id);
+    const earlier = this.#answers.find((answer) => answer.id === id);
     if (earlier !== undefined) {
-      return earlier;
+      return earlier.outcome;
     }
     const before = this.#state;
     const result = changeAccess(before, command);
@@ -88,7 +79,7 @@ export class AccessTable {
     const { state, created, tokenId } = result;
     const outcome = { type: "changed", epoch: state.epoch, created, tokenId } as const;
     if (state !== before) {
-      this.#answers = new Map([...this.#answers, [id, outcome] as const].slice(-answersMax));
+      this.#answers = [...this.#answers, { id, outcome }].slice(-answersMax);
       this.#replace(state);
     }
     return outcome;
@@ -108,9 +99,10 @@ export class AccessTable {
     const before = this.#state;
     this.#state = state;
     this.#write(stateTable.users, before.users, state.users, writeUser);
-    this.#write(stateTable.roles, before.roles, state.roles, writeVersioned(roleField.write));
-    const head = { ...state, answers: this.#answers };
-    this.#rows.write(stateTable.access, soleRow, writeHead, head);
+    this.#write(stateTable.roles, before.roles, state.roles, roleRowField.write);
+    const names = { users: [...state.users.keys()], roles: [...state.roles.keys()] };
+    const head = { ...state, ...names, answers: this.#answers };
+    this.#rows.write(stateTable.access, soleRow, headField.write, head);
   }
 
   /** Writes and deletes the rows in which `next` differs from `before`. */
@@ -158,20 +150,6 @@ function keyOf(name: string): Uint8Array {
   return Buffer.from(name);
 }
 
-function writeVersioned<T>(write: (writer: ByteWriter, value: T) => void) {
-  return (writer: ByteWriter, value: T): void => {
-    writer.u8(version);
-    write(writer, value);
-  };
-}
-
-function readVersioned<T>(read: (reader: ByteReader) => T) {
-  return (reader: ByteReader): T => {
-    expectVersion(reader, version, "a row of users or roles");
-    return read(reader);
-  };
-}
-
 function writeUser(writer: ByteWriter, user: User): void {
   writer.u8(hasSettings(user) ? settingsVersion : version);
   (hasSettings(user) ? wholeUserField : userField).write(writer, user);
@@ -185,32 +163,22 @@ function readUser(reader: ByteReader): User {
   return (found === settingsVersion ? wholeUserField : userField).read(reader);
 }
 
-function writeHead(
-  writer: ByteWriter,
-  { epoch, isOn, users, roles, answers }: AccessState & { readonly answers: Answers },
-): void {
-  writer.u8(version);
-  writer.varuint(epoch);
-  writer.bool(isOn);
-  writeList(writer, [...users.keys()], (to, name) => to.string(name));
-  writeList(writer, [...roles.keys()], (to, name) => to.string(name));
-  writeList(writer, [...answers], (to, [id, outcome]) => {
-    to.string(id);
-    writeAccessOutcome(to, outcome);
-  });
-}
+const what = "a row of users or roles";
+const roleRowField = versioned(what, version, roleField);
 
-function readHead(reader: ByteReader) {
-  return {
-    epoch: reader.varuint(),
-    isOn: reader.bool(),
-    users: readList(reader, (from) => from.string()),
-    roles: readList(reader, (from) => from.string()),
+const answersField = list(struct({ id: text, outcome: accessOutcomeField }));
+
+const headField = versioned(
+  what,
+  version,
+  struct({
+    epoch: uint,
+    isOn: bool,
+    users: list(text),
+    roles: list(text),
     // Early builds wrote no answers.
-    answers: new Map(
-      reader.remaining === 0
-        ? []
-        : readList(reader, (from) => [from.string(), readAccessOutcome(from)] as const),
+    answers: new Field(answersField.write, (reader) =>
+      reader.remaining === 0 ? [] : answersField.read(reader),
     ),
-  };
-}
+  }),
+);

@@ -64,9 +64,8 @@ export class NamespaceHistory {
 
   /** Reads the counters from the current state, and forgets all pages. */
   reload(): void {
-    this.counters = this.#store.read(stateTable.namespaceCounters, soleRow, countersField.read) ?? {
-      ...firstCounters,
-    };
+    const stored = this.#store.read(stateTable.namespaceCounters, soleRow, countersField.read);
+    this.counters = stored ?? { ...firstCounters };
     this.#savedRevision = this.counters.revision;
     this.#skips = this.#store.read(stateTable.namespaceGaps, soleRow, skipsField.read) ?? [];
     this.#keys.reload();

@@ -54,12 +54,9 @@ export class RememberedKeys {
 
   /** Reads the bounds of the queue from the current state. */
   reload(): void {
-    const bounds = this.#store.read(stateTable.idempotencyBounds, soleRow, boundsField.read) ?? {
-      head: 0,
-      tail: 0,
-    };
-    this.#head = bounds.head;
-    this.#tail = bounds.tail;
+    const bounds = this.#store.read(stateTable.idempotencyBounds, soleRow, boundsField.read);
+    this.#head = bounds?.head ?? 0;
+    this.#tail = bounds?.tail ?? 0;
     this.#areBoundsDirty = false;
     this.#oldest = null;
   }
@@ -118,10 +115,8 @@ export class RememberedKeys {
   flush(): void {
     if (this.#areBoundsDirty) {
       this.#areBoundsDirty = false;
-      this.#store.write(stateTable.idempotencyBounds, soleRow, boundsField.write, {
-        head: this.#head,
-        tail: this.#tail,
-      });
+      const bounds = { head: this.#head, tail: this.#tail };
+      this.#store.write(stateTable.idempotencyBounds, soleRow, boundsField.write, bounds);
     }
   }
 
