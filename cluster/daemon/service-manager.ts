@@ -71,10 +71,13 @@ export class ServiceManager {
   }
 
   #reportAfter(ms: number): void {
-    setTimeout(() => void (this.#stopping ?? this.#report()), ms).unref();
+    setTimeout(() => void this.#report(), ms).unref();
   }
 
   async #report(): Promise<void> {
+    if (this.#stopping !== null) {
+      return;
+    }
     const { type, text } = this.#options.activity();
     const nowMs = performance.now();
     this.#workedMs = type === "working" ? nowMs : this.#workedMs;

@@ -109,6 +109,7 @@ function partsForLinks(
   turn.outbox.awaitsCommit = options.isAwaited;
   const heartbeats = new Heartbeats({
     ...base,
+    
     peers: () => peers.ids,
     mayPause: (peer) => links.mayPause(peer),
     send: (peer, leads) => {
@@ -124,7 +125,7 @@ function partsForLinks(
     peerView: new PeerView(base, silence, distances),
     forwarding: new Forwarding(turn, links, options.transport),
     freshness: new Freshness(options, base.byShard),
-    narrowRounds: new NarrowRounds({ ...base, patienceMs: peers.patienceMs }),
+    narrowRounds: new NarrowRounds(base),
   };
 }
 

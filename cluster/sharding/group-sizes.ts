@@ -71,7 +71,9 @@ export function* planGrowth(
     const to: NodeId[] = [];
     for (let count = shard.voters.length; count < size; count++) {
       const place = places.take({ ...shard, voters: [...shard.voters, ...to] }, null, size);
-      to.push(...(place === null ? [] : [place]));
+      if (place !== null) {
+        to.push(place);
+      }
     }
     if (shard.voters.length + to.length === size) {
       moves.push({ shard: shard.id, from: [], to });

@@ -70,12 +70,8 @@ function wrongArchivers({ archivers, featureLevel }: ClusterMap): string | null 
   const isValid = archivers.every(({ keepMs, intervalMs, feedBytes }) =>
     [keepMs, intervalMs, feedBytes].every((it) => isCount(it, Number.MAX_SAFE_INTEGER)),
   );
-  return isValid && archivers.length > 0
-    ? wrongOrder(
-        "archiver",
-        archivers.map(({ id }) => id),
-      )
-    : "the list of archivers is empty, or has a setting that is no positive integer";
+  const ids = archivers.map(({ id }) => id);
+  return isValid && archivers.length > 0 ? wrongOrder("archiver", ids) : "the list of archivers is empty, or has a setting that is no positive integer";
 }
 
 function wrongMachines({ nodes, featureLevel }: ClusterMap): string | null {
@@ -126,21 +122,8 @@ function wrongNodes(nodes: readonly NodeRecord[]): string | null {
   if (!isCount(nodes.length, mapLimits.nodes)) {
     return `a cluster has 1 to ${mapLimits.nodes} nodes, not ${nodes.length}`;
   }
-  return (
-    wrongOrder(
-      "node",
-      nodes.map((node) => node.id),
-    ) ??
-    firstOf(nodes, wrongNode) ??
-    repeated(
-      "instance id",
-      nodes.map((node) => node.instanceId),
-    ) ??
-    repeated(
-      "peer address",
-      nodes.map((node) => node.peerAddress),
-    )
-  );
+  const valuesOf = (field: "id" | "instanceId" | "peerAddress") => nodes.map((node) => node[field]);
+  return wrongOrder("node", valuesOf("id")) ?? firstOf(nodes, wrongNode) ?? repeated("instance id", valuesOf("instanceId")) ?? repeated("peer address", valuesOf("peerAddress"));
 }
 
 function wrongNode(node: NodeRecord): string | null {
@@ -183,11 +166,8 @@ function wrongShards(map: ClusterMap): string | null {
     return `the last shard id must be below the ids of namespaces, not ${map.lastShardId}`;
   }
   const nodes = new Set<string>(map.nodes.map((node) => node.id));
-  return (
-    wrongOrder(
-      "shard",
-      shards.map((shard) => shard.id),
-    ) ?? firstOf(shards, (shard) => wrongShard(shard, nodes) ?? wrongLifecycle(shard))
+  const ids = shards.map((shard) => shard.id);
+  return (wrongOrder("shard", ids) ?? firstOf(shards, (shard) => wrongShard(shard, nodes) ?? wrongLifecycle(shard))
   );
 }
 

@@ -99,64 +99,8 @@ function parseJson(bytes: Uint8Array): unknown {
 
 function parseMap(value: unknown): ClusterMap {
   const featureLevel = parseFeatureLevel(value);
-  const names = [
-    "version",
-    ...(featureLevel === firstFeatureLevel ? [] : ["featureLevel"]),
-    "epoch",
-    "clusterId",
-    "replicationFactor",
-    "tokensPerShard",
-    "nodes",
-    "shards",
-    "routing",
-  ];
-  const optional = ["lastShardId", "lastNamespaceId", "leaderZones", "archivers", "awaitsRestore"];
-  const fields = record(value, "map", names, optional);
-  if (fields.get("version") !== formatVersion) {
-    throw new Malformed(`format version ${JSON.stringify(fields.get("version"))} is not known`);
-  }
-  if (list(fields.get("routing"), "routing").length > 0) {
-    throw new Malformed(noRoutingRules);
-  }
-  if (fields.has("awaitsRestore") && fields.get("awaitsRestore") !== true) {
-    throw new Malformed("awaitsRestore is true or absent");
-  }
-  return {
-    epoch: number(fields.get("epoch"), "epoch"),
-    clusterId: string(fields.get("clusterId"), "clusterId"),
-    featureLevel,
-    replicationFactor: number(fields.get("replicationFactor"), "replicationFactor"),
-    tokensPerShard: number(fields.get("tokensPerShard"), "tokensPerShard"),
-    nodes: list(fields.get("nodes"), "nodes").map(parseNode),
-    shards: list(fields.get("shards"), "shards").map(parseShard),
-    ...(fields.has("lastShardId") && { lastShardId: shardId(fields.get("lastShardId")) }),
-    ...(fields.has("lastNamespaceId") && {
-      lastNamespaceId: shardId(fields.get("lastNamespaceId")),
-    }),
-    ...(fields.has("leaderZones") && {
-      leaderZones: list(fields.get("leaderZones"), "leaderZones").map((it) => string(it, "zone")),
-    }),
-    ...(fields.has("awaitsRestore") && { awaitsRestore: true }),
-    ...(fields.has("archivers") && {
-      archivers: list(fields.get("archivers"), "archivers").map(parseArchiver),
-    }),
-  };
-}
-
-function parseArchiver(value: unknown): ArchiverRecord {
-  const names = ["id", "keepMs", "intervalMs", "feedBytes", "isEncrypted"];
-  const fields = record(value, "record of an archiver", names);
-  const isEncrypted = fields.get("isEncrypted");
-  if (typeof isEncrypted !== "boolean") {
-    throw new Malformed("isEncrypted is true or false");
-  }
-  return {
-    id: nodeId(fields.get("id")),
-    keepMs: number(fields.get("keepMs"), "keepMs"),
-    intervalMs: number(fields.get("intervalMs"), "intervalMs"),
-    feedBytes: number(fields.get("feedBytes"), "feedBytes"),
-    isEncrypted,
-  };
+  const { version: _version, routing: _routing, ...map } = parseStoredMap(value, "map");
+  return { ...map, featureLevel };
 }
 
 /**
@@ -179,99 +123,120 @@ function parseFeatureLevel(value: unknown): FeatureLevel {
   return level;
 }
 
-function parseNode(value: unknown): NodeRecord {
-  const names = ["id", "peerAddress", "httpAddress", "zone", "instanceId", "state"];
-  const fields = record(value, "node", names, ["role", "machine"]);
-  const hasRole = fields.has("role");
-  if (hasRole && fields.get("role") !== "reader") {
-    throw new Malformed(`${JSON.stringify(fields.get("role"))} is not a role in a map`);
-  }
-  return {
-    id: nodeId(fields.get("id")),
-    peerAddress: string(fields.get("peerAddress"), "peerAddress"),
-    httpAddress: string(fields.get("httpAddress"), "httpAddress"),
-    zone: string(fields.get("zone"), "zone"),
-    ...(fields.has("machine") && { machine: string(fields.get("machine"), "machine") }),
-    instanceId: string(fields.get("instanceId"), "instanceId"),
-    state: nodeState(fields.get("state")),
-    ...(hasRole ? { role: "reader" } : {}),
-  };
-}
+const parseNode = record<NodeRecord>("node", ["machine", "role"], {
+  id: nodeId,
+  peerAddress: string,
+  httpAddress: string,
+  zone: string,
+  machine: string,
+  instanceId: string,
+  state: oneOf(["active", "draining", "dead"], (text) => `${text} is not a node state`),
+  role: oneOf(["reader"], (text) => `${text} is not a role in a map`),
+});
 
-function nodeState(value: unknown): NodeState {
-  if (value === "active" || value === "draining" || value === "dead") {
-    return value;
-  }
-  throw new Malformed(`${JSON.stringify(value)} is not a node state`);
-}
+const parseNamespace = record<NamespaceRecord>("namespace", ["hasLoad"], {
+  name: string,
+  quotaBytes: number,
+  historyMs: number,
+  isOpen: boolean,
+  hasLoad: flag,
+});
 
-function parseShard(value: unknown): ShardRecord {
-  const names = ["id", "voters", "learners", "weight", "tokens"];
-  const fields = record(value, "shard", names, ["lastMove", "retired", "bornOn", "namespace"]);
-  if (fields.has("retired") && fields.get("retired") !== true) {
-    throw new Malformed("retired is true or absent");
-  }
-  return {
-    id: shardId(fields.get("id")),
-    voters: list(fields.get("voters"), "voters").map(nodeId),
-    learners: list(fields.get("learners"), "learners").map(nodeId),
-    weight: number(fields.get("weight"), "weight"),
-    tokens: list(fields.get("tokens"), "tokens").map((token) => number(token, "token")),
-    ...(fields.has("lastMove") && { lastMove: number(fields.get("lastMove"), "lastMove") }),
-    ...(fields.has("retired") && { retired: true }),
-    ...(fields.has("bornOn") && { bornOn: string(fields.get("bornOn"), "bornOn") }),
-    ...(fields.has("namespace") && { namespace: parseNamespace(fields.get("namespace")) }),
-  };
-}
+const parseShard = record<ShardRecord>("shard", ["lastMove", "retired", "bornOn", "namespace"], {
+  id: shardId,
+  voters: listOf(nodeId),
+  learners: listOf(nodeId),
+  weight: number,
+  tokens: listOf((token) => number(token, "token")),
+  lastMove: number,
+  retired: flag,
+  bornOn: string,
+  namespace: parseNamespace,
+});
 
-function parseNamespace(value: unknown): NamespaceRecord {
-  const names = ["name", "quotaBytes", "historyMs", "isOpen"];
-  const fields = record(value, "namespace", names, ["hasLoad"]);
-  if (fields.has("hasLoad") && fields.get("hasLoad") !== true) {
-    throw new Malformed("hasLoad is true or absent");
-  }
-  const isOpen = fields.get("isOpen");
-  if (typeof isOpen !== "boolean") {
-    throw new Malformed("isOpen is true or false");
-  }
-  return {
-    name: string(fields.get("name"), "name"),
-    quotaBytes: number(fields.get("quotaBytes"), "quotaBytes"),
-    historyMs: number(fields.get("historyMs"), "historyMs"),
-    isOpen,
-    ...(fields.has("hasLoad") && { hasLoad: true }),
-  };
-}
+const parseArchiver = record<ArchiverRecord>("record of an archiver", [], {
+  id: nodeId,
+  keepMs: number,
+  intervalMs: number,
+  feedBytes: number,
+  isEncrypted: boolean,
+});
 
-/** Returns the fields of an object. Throws unless it has `names`, and otherwise only `optional`. */
-function record(
-  value: unknown,
+const parseStoredMap = record<ClusterMap & { version: number; routing: readonly never[] }>(
+  "map",
+  ["featureLevel", "lastShardId", "lastNamespaceId", "leaderZones", "archivers", "awaitsRestore"],
+  {
+    version: oneOf([formatVersion], (text) => `format version ${text} is not known`),
+    epoch: number,
+    clusterId: string,
+    featureLevel: number,
+    replicationFactor: number,
+    tokensPerShard: number,
+    nodes: listOf(parseNode),
+    shards: listOf(parseShard),
+    routing: listOf(oneOf([], () => noRoutingRules)),
+    lastShardId: shardId,
+    lastNamespaceId: shardId,
+    leaderZones: listOf((zone) => string(zone, "zone")),
+    awaitsRestore: flag,
+    archivers: listOf(parseArchiver),
+  },
+);
+
+/** Returns the value of the field `name`, or throws `Malformed`. */
+type Parser<T> = (value: unknown, name: string) => T;
+
+/** Parses an object that has exactly the fields of `parsers`, but may lack the `optional` ones. */
+function record<T>(
   what: string,
-  names: readonly string[],
-  optional: readonly string[] = [],
-): ReadonlyMap<string, unknown> {
-  if (typeof value !== "object" || value === null || Array.isArray(value)) {
-    throw new Malformed(`a ${what} is an object`);
-  }
-  const fields = new Map<string, unknown>(Object.entries(value));
-  const missing = names.find((name) => !fields.has(name));
-  if (missing !== undefined) {
-    throw new Malformed(`a ${what} lacks the field ${missing}`);
-  }
-  const unknown = [...fields.keys()].find(
-    (name) => !names.includes(name) && !optional.includes(name),
-  );
-  if (unknown !== undefined) {
-    throw new Malformed(`a ${what} has no field ${JSON.stringify(unknown)}`);
-  }
-  return fields;
+  optional: readonly (keyof T)[],
+  parsers: { readonly [Name in keyof T]-?: Parser<T[Name]> },
+): Parser<T> {
+  const names = Object.keys(parsers) as (keyof T & string)[];
+  return (value) => {
+    if (typeof value !== "object" || value === null || Array.isArray(value)) {
+      throw new Malformed(`a ${what} is an object`);
+    }
+    const fields = new Map<string, unknown>(Object.entries(value));
+    const missing = names.find((name) => !fields.has(name) && !optional.includes(name));
+    if (missing !== undefined) {
+      throw new Malformed(`a ${what} lacks the field ${missing}`);
+    }
+    const unknown = [...fields.keys()].find((name) => !Object.hasOwn(parsers, name));
+    if (unknown !== undefined) {
+      throw new Malformed(`a ${what} has no field ${JSON.stringify(unknown)}`);
+    }
+    const present = names.filter((name) => fields.has(name));
+    const parsed = present.map((name) => [name, parsers[name](fields.get(name), name)]);
+    return Object.fromEntries(parsed) as T;
+  };
 }
 
-function list(value: unknown, what: string): readonly unknown[] {
-  if (!Array.isArray(value)) {
-    throw new Malformed(`${what} is a list`);
-  }
-  return value;
+function listOf<T>(parse: Parser<T>): Parser<readonly T[]> {
+  return (value, name) => {
+    if (!Array.isArray(value)) {
+      throw new Malformed(`${name} is a list`);
+    }
+    return value.map((item) => parse(item, name));
+  };
+}
+
+/** Accepts only these values. `refusal` receives any other value as JSON. */
+function oneOf<const T>(allowed: readonly T[], refusal: (text: string) => string): Parser<T> {
+  return (value) => {
+    if (!allowed.includes(value as T)) {
+      throw new Malformed(refusal(JSON.stringify(value)));
+    }
+    return value as T;
+  };
+}
+
+function boolean(value: unknown, name: string): boolean {
+  return oneOf([true, false], () => `${name} is true or false`)(value, name);
+}
+
+function flag(value: unknown, name: string): true {
+  return oneOf([true], () => `${name} is true or absent`)(value, name);
 }
 
 function string(value: unknown, what: string): string {

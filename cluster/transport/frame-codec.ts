@@ -1,3 +1,4 @@
+import { requestKinds, responseStatuses } from "../multiraft/interfaces/transport.ts";
 import type { Halt } from "../halt.ts";
 import { mayKeepFrame } from "../multiraft/replica/kept-bytes.ts";
 import type {
@@ -33,33 +34,9 @@ export type StreamMessage =
   | { readonly type: "frame"; readonly frame: Frame }
   | { readonly type: "close"; readonly close: Close };
 
-// In these lists, the position of a value is its number in proto/peer.proto. An unknown reason is
-// read as `unspecified`.
+// The position of a reason is its number in proto/peer.proto. An unknown one is read as `unspecified`.
 const closeReasons = ["unspecified", "stopping", "replaced", "not_a_peer", "bad_frame"] as const;
-const requestKinds = [
-  "write",
-  "read",
-  "watch",
-  "trace",
-  "load",
-  "groups",
-  "choose",
-  "backup",
-  "recover",
-  "feed",
-  "archive",
-  "history",
-  "event",
-] as const satisfies readonly ForwardRequest["kind"][];
-const responseStatuses = [
-  "ok",
-  "not_leader",
-  "overloaded",
-  "wrong_epoch",
-  "not_ready",
-  "unknown",
-  "forbidden",
-] as const satisfies readonly ForwardResponse["status"][];
+
 
 interface WireFrame extends Pick<
   Frame,

@@ -1,84 +1,65 @@
 import type { ChannelOptions } from "@grpc/grpc-js";
 
-/** Limits of the transport. Every queue, wait and retry is bounded by one of them. */
-export interface TransportLimits {
-  /** Maximum size of a received message. gRPC refuses a larger message and ends the stream. */
-  readonly receiveBytesMax: number;
-  /**
-   * Maximum size of a sent frame. A larger frame is split. A single message, request or response
-   * above this size is not sent. Must be less than `receiveBytesMax`.
-   */
-  readonly frameBytesMax: number;
-  /** Maximum number of bytes that wait to be sent to one peer. Further frames are dropped. */
-  readonly queueBytesMax: number;
-  /**
-   * HTTP/2 flow-control window of each connection for frames: the number of bytes that can be
-   * in flight before the receiver has read any of them.
-   */
-  readonly windowBytes: number;
-  readonly snapshotChunkBytesMax: number;
-  /**
-   * Maximum number of snapshots received at the same time. Further snapshots are refused, and their
-   * senders try again later.
-   */
-  readonly snapshotReceivesMax: number;
-  /** Time without progress after which the sender or the receiver aborts a snapshot. */
-  readonly snapshotStallMs: number;
-  readonly probeTimeoutMs: number;
-  readonly handshakeTimeoutMs: number;
-  /**
-   * Maximum number of connections that have not proved the cluster secret yet. See
-   * peer-listener.ts.
-   */
-  readonly strangersMax: number;
-  /** Maximum number of all connections to the peer port. Must be larger than `strangersMax`. */
-  readonly acceptedMax: number;
-  /**
-   * Interval of the HTTP/2 pings that check a connection. If an answer takes longer than
-   * `keepaliveTimeoutMs`, the connection is closed.
-   */
-  readonly keepaliveMs: number;
-  readonly keepaliveTimeoutMs: number;
-  /** Interval of the probes that check a silent connection. See stall-check.ts. */
-  readonly stallProbeMs: number;
-  /** Limits of the random pause between two attempts to connect to a peer. */
-  readonly backoffMinMs: number;
-  readonly backoffMaxMs: number;
-  /**
-   * Time after which a broken connection is reported as `lost`, unless a probe has shown earlier
-   * that the peer's process is `gone`.
-   */
-  readonly evidenceMs: number;
-  /**
-   * Maximum time for sending the last message of a stream (a goodbye) before the connection is cut.
-   */
-  readonly closeMs: number;
-}
-
 const KiB = 1024;
 const MiB = 1024 * KiB;
 
 /** Limits that a node uses unless its options set others. */
-export const defaultLimits: TransportLimits = {
+export const defaultLimits = {
+  /** Maximum size of a received message. gRPC refuses a larger message and ends the stream. */
   receiveBytesMax: 16 * MiB,
+  /**
+   * Maximum size of a sent frame. A larger frame is split. A single message, request or response
+   * above this size is not sent. Must be less than `receiveBytesMax`.
+   */
   frameBytesMax: 15 * MiB,
+  /** Maximum number of bytes that wait to be sent to one peer. Further frames are dropped. */
   queueBytesMax: 64 * MiB,
+  /**
+   * HTTP/2 flow-control window of each connection for frames: the number of bytes that can be
+   * in flight before the receiver has read any of them.
+   */
   windowBytes: 4 * MiB,
   snapshotChunkBytesMax: 256 * KiB,
+  /**
+   * Maximum number of snapshots received at the same time. Further snapshots are refused, and their
+   * senders try again later.
+   */
   snapshotReceivesMax: 2,
+  /** Time without progress after which the sender or the receiver aborts a snapshot. */
   snapshotStallMs: 30_000,
   probeTimeoutMs: 1_000,
   handshakeTimeoutMs: 2_000,
+  /**
+   * Maximum number of connections that have not proved the cluster secret yet. See
+   * peer-listener.ts.
+   */
   strangersMax: 1_000,
+  /** Maximum number of all connections to the peer port. Must be larger than `strangersMax`. */
   acceptedMax: 1_500,
+  /**
+   * Interval of the HTTP/2 pings that check a connection. If an answer takes longer than
+   * `keepaliveTimeoutMs`, the connection is closed.
+   */
   keepaliveMs: 10_000,
   keepaliveTimeoutMs: 5_000,
+  /** Interval of the probes that check a silent connection. See stall-check.ts. */
   stallProbeMs: 250,
+  /** Limits of the random pause between two attempts to connect to a peer. */
   backoffMinMs: 100,
   backoffMaxMs: 500,
+  /**
+   * Time after which a broken connection is reported as `lost`, unless a probe has shown earlier
+   * that the peer's process is `gone`.
+   */
   evidenceMs: 100,
+  /**
+   * Maximum time for sending the last message of a stream (a goodbye) before the connection is cut.
+   */
   closeMs: 250,
 };
+
+/** Limits of the transport. Every queue, wait and retry is bounded by one of them. */
+export type TransportLimits = Readonly<typeof defaultLimits>;
 
 /**
  * Returns gRPC's own settings. They let each new channel open a connection of its own.

@@ -59,7 +59,11 @@ export class PeerFinder {
     const giveUp = () => resolve({ result: isResolved ? "silent" : "unresolved", address });
     const timer = setTimeout(giveUp, timeoutMs);
     signal.addEventListener("abort", giveUp, { signal: done.signal });
-    void ended.then(() => entry.known.length === 0 && resolve({ result: "unreachable", address }));
+    void ended.then(() => {
+      if (entry.known.length === 0) {
+        resolve({ result: "unreachable", address });
+      }
+    });
     void usable.then(async () => {
       isResolved = true;
       if (!done.signal.aborted) {

@@ -99,6 +99,7 @@ export class PeerLink {
   #receivedBytes = 0;
   #droppedFrames = 0;
   #connections = 0;
+  readonly #counts = { sentFrames: 0, sentBytes: 0, receivedFrames: 0, receivedBytes: 0, droppedFrames: 0, breaks: 0 };
   #breaks = 0;
 
   constructor(options: PeerLinkOptions) {
@@ -271,6 +272,7 @@ export class PeerLink {
       receivedFrames: this.#receivedFrames,
       receivedBytes: this.#receivedBytes,
       droppedFrames: this.#droppedFrames,
+      ...this.#counts,
       reconnects: Math.max(0, this.#connections - 1),
       breaks: this.#breaks,
       featureLevel: this.#stream?.theirs.featureLevel ?? null,

@@ -5,7 +5,7 @@ import { LogIndex, type NodeId, type ShardId } from "../../types.ts";
 import type { MultiRaftOptions } from "../interfaces/options.ts";
 import type { ShardDigest } from "../interfaces/transport.ts";
 import { bestSuccessor } from "../leadership/successors.ts";
-import type { Peers } from "../peers/peers.ts";
+import type { GroupsHost } from "../peers/groups-host.ts";
 import type { HaltedEntry } from "../replica/halted-entry.ts";
 import type { Replica } from "../replica/replica.ts";
 import type { ComparisonResult, DigestAtIndex } from "../replica/state-comparison.ts";
@@ -19,11 +19,7 @@ import {
 } from "./wrong-rows.ts";
 
 /** Dependencies of `DigestCheck`. */
-export interface DigestCheckHost {
-  readonly options: MultiRaftOptions;
-  readonly peers: Peers;
-  replica(shard: ShardId): Replica | null;
-  replicas(): IterableIterator<Replica>;
+export interface DigestCheckHost extends GroupsHost {
   tell(to: NodeId, digest: ShardDigest): void;
   wake(replica: Replica): void;
   isReachable(peer: NodeId): boolean;

@@ -334,6 +334,12 @@ export interface ShardDigest {
   readonly isQuestion: boolean;
 }
 
+/** The kinds of forwarded requests. The position of each is its number in proto/peer.proto. */
+export const requestKinds = ["write", "read", "watch", "trace", "load", "groups", "choose", "backup", "recover", "feed", "archive", "history", "event"] as const;
+
+/** The results of forwarded requests. The position of each is its number in proto/peer.proto. */
+export const responseStatuses = ["ok", "not_leader", "overloaded", "wrong_epoch", "not_ready", "unknown", "forbidden"] as const;
+
 /** Operation of a client that is forwarded to a replica that can execute it. */
 export interface ForwardRequest {
   /** Number of the request. It is unique within one process of the sender. */
@@ -361,20 +367,7 @@ export interface ForwardRequest {
    * - `history`: asks for the load of the last hour. Only nodes of feature level 5 understand it.
    * - `event`: the payload is an event for the receiver's list. Only such nodes understand it.
    */
-  readonly kind:
-    | "write"
-    | "read"
-    | "watch"
-    | "trace"
-    | "load"
-    | "groups"
-    | "choose"
-    | "backup"
-    | "recover"
-    | "feed"
-    | "archive"
-    | "history"
-    | "event";
+  readonly kind: (typeof requestKinds)[number];
   readonly epoch: number;
   /** Remaining time in milliseconds. After it, nobody waits for the answer. */
   readonly timeoutMs: number;
@@ -402,14 +395,7 @@ export interface ForwardResponse {
    * - `unknown`: the command was proposed, and its outcome is not known. Only a retry with the same
    *   request id is safe.
    */
-  readonly status:
-    | "ok"
-    | "not_leader"
-    | "overloaded"
-    | "wrong_epoch"
-    | "not_ready"
-    | "unknown"
-    | "forbidden";
+  readonly status: (typeof responseStatuses)[number];
   readonly payload: Uint8Array;
   /** Leader of the shard, as far as the answering node knows. Null if it knows none. */
   readonly leader: NodeId | null;

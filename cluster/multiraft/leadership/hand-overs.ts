@@ -3,19 +3,12 @@ import { type DesiredReplicas, sameMembers } from "../interfaces/desired-replica
 import type { HandOverReason, LeadershipPlan } from "../interfaces/events.ts";
 import type { MultiRaftOptions } from "../interfaces/options.ts";
 import { roundTripTo } from "../peers/distances.ts";
-import type { Peers } from "../peers/peers.ts";
+import type { GroupsHost } from "../peers/groups-host.ts";
 import type { Replica } from "../replica/replica.ts";
 import { bestPlaced, type LeadershipView, type LedGroup, planLeaderships } from "./plan.ts";
 import { bestSuccessor, isReadyToLead } from "./successors.ts";
 
-/** Dependencies of `HandOvers`. */
-export interface HandOversHost {
-  readonly options: MultiRaftOptions;
-  readonly peers: Peers;
-  replicas(): IterableIterator<Replica>;
-  desired(replica: Replica): DesiredReplicas | null;
-  mark(replica: Replica): void;
-}
+
 
 /** Each check multiplies the request counts by this factor, so that recent requests count most. */
 const requestDecay = 0.9;
@@ -43,7 +36,7 @@ const lagChecks = 3;
  * is being drained, when it stops, and when its disk hangs.
  */
 export class HandOvers {
-  readonly #host: HandOversHost;
+  readonly #host: GroupsHost;
   readonly #wake: (replica: Replica) => void;
   /** Leaders that an operator has chosen. Distances and loads do not move their groups. */
   readonly #chosen = new Map<ShardId, Choice>();
@@ -54,7 +47,7 @@ export class HandOvers {
   #reasonSince = 0;
 
   /** @param wake makes a group tick, if it is idle */
-  constructor(host: HandOversHost, wake: (replica: Replica) => void) {
+  constructor(host: GroupsHost, wake: (replica: Replica) => void) {
     this.#host = host;
     this.#wake = wake;
   }

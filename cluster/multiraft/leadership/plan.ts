@@ -238,7 +238,9 @@ function spread(view: LeadershipView, own: LeaderLoad): LeadershipPlan | null {
   const isCrowded = own.idleProcessors < crowded;
   if (isCrowded && transfers.length === 0 && hottest !== undefined && hottest.requests > 0) {
     const to = calmest(hottest, () => hotShardProcessors);
-    transfers.push(...(to === undefined ? [] : [{ shard: hottest.shard, to }]));
+    if (to !== undefined) {
+      transfers.push({ shard: hottest.shard, to });
+    }
   }
   return planOf("spread", transfers, view);
 }

@@ -22,10 +22,7 @@ const queueWaitMs = 10;
 /** Pause before a round that would only repeat the last one, because the member has dropped it. */
 const repeatWaitMs = 300;
 
-type CatchUpOptions = Pick<
-  MultiRaftOptions,
-  "nodeId" | "longLog" | "transport" | "clock" | "after" | "loadOf" | "events"
->;
+
 
 /** The replicas that wait for entries for the same peer, and are served together. */
 interface PeerQueue {
@@ -47,7 +44,7 @@ interface PeerQueue {
  * round.
  */
 export class CatchUp {
-  readonly #options: CatchUpOptions;
+  readonly #options: MultiRaftOptions;
   readonly #mark: (replica: Replica) => void;
   readonly #writtenBytes: () => number;
   readonly #queues = new Map<string, PeerQueue>();
@@ -55,7 +52,7 @@ export class CatchUp {
 
   /** `mark` makes a turn handle a replica soon. `writtenBytes` counts all applied entries. */
   constructor(
-    options: CatchUpOptions,
+    options: MultiRaftOptions,
     mark: (replica: Replica) => void,
     writtenBytes: () => number,
   ) {

@@ -1,5 +1,5 @@
 import type { NodeId } from "../../types.ts";
-import type { MultiRaftOptions } from "../interfaces/options.ts";
+import type { GroupsHost } from "../peers/groups-host.ts";
 import type { Replica } from "../replica/replica.ts";
 
 /** While no member needs the long log, an entry stays in it for one to two periods. */
@@ -11,9 +11,7 @@ const periodMs = 20_000;
 const large = { bytes: 32 * 1024 * 1024, periodMs: 2000 };
 
 /** Dependencies of `LongLogKeeper`. */
-export interface KeeperHost {
-  readonly options: Pick<MultiRaftOptions, "longLog" | "clock" | "space">;
-  replicas(): Iterable<Replica>;
+export interface KeeperHost extends Pick<GroupsHost, "options" | "replicas"> {
   /** Returns whether a peer is connected and sends frames. */
   isInContact(peer: NodeId): boolean;
   /** Returns whether a member gets no long log, even if it is away or behind. */

@@ -1,5 +1,5 @@
 import { LogIndex } from "../../types.ts";
-import type { MultiRaftOptions } from "../interfaces/options.ts";
+import type { GroupsHost } from "../peers/groups-host.ts";
 import { segmentTurns } from "../interfaces/store.ts";
 import type { Replica } from "../replica/replica.ts";
 
@@ -15,12 +15,7 @@ const thresholdShare = 1 / 4;
  */
 const turnsLeftAt = { begin: 2 * segmentTurns + 2, choose: segmentTurns + 2, compact: 2 };
 
-/** Dependencies of `LogTrimmer`. */
-export interface TrimmerHost {
-  readonly options: Pick<MultiRaftOptions, "clock" | "space" | "limits">;
-  replicas(): Iterable<Replica>;
-  mark(replica: Replica): void;
-}
+
 
 /**
  * Empties the logs when a burst of writes has ended. Usually, only new entries push old ones out.
@@ -30,7 +25,7 @@ export interface TrimmerHost {
  * one per tick. Then all replicas compact their applied entries and write their heads again.
  */
 export class LogTrimmer {
-  readonly #host: TrimmerHost;
+  readonly #host: GroupsHost;
   readonly #seenBytes = new WeakMap<Replica, number>();
   /** Size of the entries that were applied since the last trimming. */
   #appliedBytes = 0;
@@ -40,7 +35,7 @@ export class LogTrimmer {
   /** Number of tiny turns that are still to be written. Null while no trimming is in progress. */
   #turnsLeft: number | null = null;
 
-  constructor(host: TrimmerHost) {
+  constructor(host: GroupsHost) {
     this.#host = host;
   }
 

@@ -109,14 +109,15 @@ export class HostedReplicas {
   /** Opens the replica of a shard that is on disk. */
   open(recovered: RecoveredShard): void {
     const { options } = this.#host;
-    assert(!this.#replicas.has(recovered.shard), "a node has at most one replica of a shard");
-    assert(!this.#creating.has(recovered.shard), "no batch creates a replica that is open");
+    const { shard } = recovered;
+    assert(!this.#replicas.has(shard), "a node has at most one replica of a shard");
+    assert(!this.#creating.has(shard), "no batch creates a replica that is open");
     const { raft, nodeId, random, limits, openStateMachine, encodePayload } = options;
     const replica = new Replica({
-      shard: recovered.shard,
+      shard,
       raft: { ...raft, id: nodeId, random },
-      limits: recovered.shard === metaShard ? { ...limits, heldBytesMax: 0 } : limits,
-      openMachine: () => openStateMachine(recovered.shard),
+      limits: shard === metaShard ? { ...limits, heldBytesMax: 0 } : limits,
+      openMachine: () => openStateMachine(shard),
       recovered,
       terms: options.terms,
       encodePayload,
@@ -129,11 +130,11 @@ export class HostedReplicas {
       },
       onTooFarBehind: (halted) => this.#host.halted(halted),
       onFailed: (error) => this.#host.turn.fail(error),
-      onInstalled: () => options.events.onSnapshot(recovered.shard, "install", null, null),
+      onInstalled: () => options.events.onSnapshot(shard, "install", null, null),
     });
     replica.isHeld = this.#host.state.isHeld;
     this.#host.turn.raiseFloor(replica.machine.revision);
-    this.#replicas.set(recovered.shard, replica);
+    this.#replicas.set(shard, replica);
     this.#host.opened(replica);
   }
 }

@@ -1,16 +1,15 @@
 import type { NodeId, ShardId } from "../../types.ts";
-import type { MultiRaftOptions } from "../interfaces/options.ts";
+import type { GroupsHost } from "./groups-host.ts";
 import type { Leadership } from "../interfaces/transport.ts";
 import type { Replica } from "../replica/replica.ts";
 import { quietTimeouts } from "./quiet-links.ts";
 
 /** Dependencies of `Heartbeats`. */
-export interface HeartbeatsHost {
-  readonly options: Pick<MultiRaftOptions, "events" | "raft" | "space">;
+export interface HeartbeatsHost extends Pick<GroupsHost, "options" | "replicas"> {
   peers(): Iterable<NodeId>;
   /** Returns whether a peer needs only rare heartbeats. */
   mayPause(peer: NodeId): boolean;
-  replicas(): Iterable<Replica>;
+  
   /**
    * Sends a frame to a peer soon, with these leaderships and everything else that waits to be sent.
    */
@@ -54,8 +53,7 @@ export class Heartbeats {
       (isRepeat && this.#repeats % quietTimeouts === 0) || isDiskLow !== this.#isDiskLow;
     this.#isDiskLow = isDiskLow;
     const leads = isRepeat ? this.#leads() : [];
-    for (const peer of this.#host.peers()) {
-      if (isForAll || !this.#host.mayPause(peer)) {
+    for (const peer of this.#host.peers()) { if (isForAll || !this.#host.mayPause(peer)) {
         this.#host.send(peer, leads);
       }
     }

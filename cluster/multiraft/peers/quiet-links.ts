@@ -1,5 +1,5 @@
 import { type NodeId, metaShard } from "../../types.ts";
-import type { MultiRaftOptions } from "../interfaces/options.ts";
+import type { GroupsHost } from "./groups-host.ts";
 import type { Frame } from "../interfaces/transport.ts";
 import type { Replica } from "../replica/replica.ts";
 import type { Peers } from "./peers.ts";
@@ -10,12 +10,9 @@ export const quietTimeouts = 2;
 const firstTimeouts = 8;
 
 /** Dependencies of `QuietLinks`. */
-export interface QuietLinksHost {
-  readonly options: Pick<MultiRaftOptions, "raft" | "limits">;
-  readonly peers: Peers;
+export interface QuietLinksHost extends GroupsHost {
   /** Returns the ticks since the start, as `Peers` counts them. */
   now(): number;
-  replicas(): Iterable<Replica>;
   /** Sends a frame to a peer soon. */
   send(peer: NodeId, suspects: readonly NodeId[]): void;
 }

@@ -1,28 +1,21 @@
 import type { NarrowRound } from "../../raft/role.ts";
 import type { NodeId } from "../../types.ts";
-import type { MultiRaftOptions } from "../interfaces/options.ts";
+import type { GroupsHost } from "../peers/groups-host.ts";
 import type { Replica } from "../replica/replica.ts";
 
-/** Dependencies of `NarrowRounds`. */
-export interface NarrowRoundsHost {
-  readonly options: Pick<MultiRaftOptions, "after" | "clock">;
-  /** Returns the time after which a peer's answer is overdue. */
-  patienceMs(peer: NodeId): number;
-  /** Makes a turn handle the replica soon. */
-  mark(replica: Replica): void;
-}
+
 
 /**
  * Makes a leader ask all members when the answer to a narrow round is overdue. Raft's ticks are too
  * long for that. All groups share one timer, because nearly every round is answered in time.
  */
 export class NarrowRounds {
-  readonly #host: NarrowRoundsHost;
+  readonly #host: GroupsHost;
   readonly #open = new Map<Replica, { readonly round: NarrowRound; readonly dueMs: number }>();
   #timer: { cancel(): void } | null = null;
   #timerMs = Infinity;
 
-  constructor(host: NarrowRoundsHost) {
+  constructor(host: GroupsHost) {
     this.#host = host;
   }
 
@@ -32,7 +25,7 @@ export class NarrowRounds {
     if (round === null || this.#open.get(replica)?.round === round) {
       return;
     }
-    const patienceMs = Math.max(...round.members.map((peer) => this.#host.patienceMs(peer)));
+    const patienceMs = Math.max(...round.members.map((peer) => this.#host.peers.patienceMs(peer)));
     const dueMs = this.#host.options.clock() + patienceMs;
     this.#open.set(replica, { round, dueMs });
     this.#checkAt(dueMs);

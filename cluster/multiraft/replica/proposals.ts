@@ -42,15 +42,11 @@ interface Queued {
 
 /** The commands of one log entry, and the callbacks of their callers. */
 export interface CommandGroup {
-  readonly commands: readonly Uint8Array[];
-  readonly done: readonly ProposalDone[];
-}
-
-/** A group to which commands can still be added. */
-interface OpenGroup {
   readonly commands: Uint8Array[];
   readonly done: ProposalDone[];
 }
+
+
 
 /**
  * Commands of one shard, and the callers that wait for their results. A command first waits for the
@@ -122,9 +118,9 @@ export class Proposals {
    */
   takeGroups(share: TurnBudget): CommandGroup[] {
     const { entryCommandsMax, entryBytesMax } = this.#limits;
-    const groups: OpenGroup[] = [];
+    const groups: CommandGroup[] = [];
     const postponed: Queued[] = [];
-    let group: OpenGroup = { commands: [], done: [] };
+    let group: CommandGroup = { commands: [], done: [] };
     let groupBytes = 0;
     for (const queued of this.#queue) {
       const { command, done, weight } = queued;

@@ -35,28 +35,19 @@ export interface ReadyResult {
 }
 
 /** Options of a replica. */
-export interface ReplicaOptions {
+export interface ReplicaOptions
+  extends Pick<MultiRaftOptions, "limits" | "terms" | "encodePayload" | "isWatched"> {
   readonly shard: ShardId;
   readonly raft: RaftOptions;
-  readonly limits: MultiRaftLimits;
   /** Opens the state that is on disk. */
   readonly openMachine: () => StateMachine;
   readonly recovered: RecoveredShard;
-  readonly terms?: TermStore | undefined;
-  readonly encodePayload: (
-    floor: Revision,
-    commands: readonly Uint8Array[],
-    shard: ShardId,
-  ) => Uint8Array;
+  
   /** Returns this replica's share of the node's limit for applied log entries. */
   readonly retainedBytes: () => number;
   /** Called while entries are applied, when the state has reached `comparison.wantedIndex`. */
   readonly onComparable: (replica: Replica) => void;
-  /**
-   * Returns whether this node reports changes of the state: to a watch, to a request that waits for
-   * a lock, or to a trace.
-   */
-  readonly isWatched: () => boolean;
+  
   /** Called when a snapshot has replaced the state on disk. */
   readonly onInstalled: () => void;
   /** Called when an entry has thrown, and the replica has halted. */
@@ -105,14 +96,7 @@ export class Replica {
   /** Whether the next turn must write this replica's head, even if it has not changed. */
   isHeadDue = false;
   state: StatePersistence;
-  readonly #openMachine: ReplicaOptions["openMachine"];
-  readonly #onHalted: ReplicaOptions["onHalted"];
-  readonly #onTooFarBehind: ReplicaOptions["onTooFarBehind"];
-  readonly #onComparable: ReplicaOptions["onComparable"];
-  readonly #onInstalled: ReplicaOptions["onInstalled"];
-  readonly #onFailed: (error: unknown) => void;
-  readonly #isWatched: ReplicaOptions["isWatched"];
-  readonly #encodePayload: ReplicaOptions["encodePayload"];
+  readonly #options: Omit<ReplicaOptions, "recovered">;
   #configuration: Configuration;
   #derived: MembershipView | null = null;
   #compacting: LogIndex | null = null;
@@ -165,8 +149,8 @@ export class Replica {
    */
   mayHaveMissedEntries: boolean;
 
-  constructor(options: ReplicaOptions) {
-    const { recovered } = options;
+  constructor({ recovered, ...options }: ReplicaOptions) {
+    this.#options = options;
     this.shard = options.shard;
     this.machine = options.openMachine();
     this.raft = new Raft(options.raft, recovered);
@@ -178,14 +162,6 @@ export class Replica {
     const start = Math.floor(options.raft.random() * contextStarts);
     this.reads = new Reads(options.limits.queuedReadsMax, start * contextsPerStart);
     this.comparison = new StateComparison(options.raft.id);
-    this.#onComparable = options.onComparable;
-    this.#onInstalled = options.onInstalled;
-    this.#openMachine = options.openMachine;
-    this.#onHalted = options.onHalted;
-    this.#onTooFarBehind = options.onTooFarBehind;
-    this.#onFailed = options.onFailed;
-    this.#isWatched = options.isWatched;
-    this.#encodePayload = options.encodePayload;
     this.retention = new LogRetention({
       retainedBytes: options.retainedBytes,
       retainedEntries: options.limits.retainedEntries,
@@ -264,7 +240,7 @@ export class Replica {
       return;
     }
     for (const group of this.proposals.takeGroups(share)) {
-      const payload = payloadSlabs.keep(this.#encodePayload(floor, group.commands, this.shard));
+      const payload = payloadSlabs.keep(this.#options.encodePayload(floor, group.commands, this.shard));
       const result = this.raft.propose([payload]);
       if (result.type === "accepted") {
         this.proposals.wait(result.term, result.index, group.done);
@@ -334,7 +310,7 @@ export class Replica {
       this.machine.isBusy !== true &&
       reads.pendingCount === 0 &&
       proposals.waitingCount === 0 &&
-      !this.#isWatched();
+      !this.#options.isWatched();
     if (!mayWait) {
       this.applyCommitted();
     }
@@ -361,7 +337,7 @@ export class Replica {
         }
       }
     } catch (error) {
-      this.#onFailed(error);
+      this.#options.onFailed(error);
       throw error;
     }
     this.#pace.applied(held.length, this.machine.unstagedBytes - bytesBefore);
@@ -374,9 +350,9 @@ export class Replica {
       return;
     }
     if (this.#halt === null) {
-      this.#onFailed(new Error(`the damaged replica of shard ${this.shard} is too far behind`));
+      this.#options.onFailed(new Error(`the damaged replica of shard ${this.shard} is too far behind`));
     } else {
-      this.#onTooFarBehind(this);
+      this.#options.onTooFarBehind(this);
     }
   }
 
@@ -402,7 +378,7 @@ export class Replica {
     this.state.applied(entry, results.length);
     this.proposals.applied(entry, results);
     if (entry.index === this.comparison.wantedIndex) {
-      this.#onComparable(this);
+      this.#options.onComparable(this);
     }
   }
 
@@ -466,7 +442,7 @@ export class Replica {
     }
     this.proposals.stop();
     this.reads.stop();
-    this.#onHalted(this, halt);
+    this.#options.onHalted(this, halt);
   }
 
   /**
@@ -475,7 +451,7 @@ export class Replica {
    */
   #rebuildState({ index }: HaltedEntry): void {
     const { durableIndex } = this.state;
-    this.machine = this.#openMachine();
+    this.machine = this.#options.openMachine();
     this.ahead = new ApplyAhead(this.raft);
     this.state = new StatePersistence(this.shard, this.machine, durableIndex);
     for (const entry of this.raft.entriesBetween(LogIndex(durableIndex + 1), LogIndex(index - 1))) {
@@ -610,7 +586,7 @@ export class Replica {
       this.terms.installed(write.snapshot, this.#installedStarts);
       this.comparison.clear();
       this.proposals.skippedTo(write.snapshot.index);
-      this.#onInstalled();
+      this.#options.onInstalled();
     }
     return write.messages;
   }

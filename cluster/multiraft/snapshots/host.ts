@@ -1,26 +1,16 @@
 import type { NodeId, ShardId } from "../../types.ts";
 import type { MultiRaftEvents, SnapshotTransfer } from "../interfaces/events.ts";
 import type { LeaderLoad } from "../interfaces/load.ts";
-import type { MultiRaftLimits, SpaceState } from "../interfaces/options.ts";
+import type { MultiRaftOptions } from "../interfaces/options.ts";
 import type { Transport } from "../interfaces/transport.ts";
 import type { Replica } from "../replica/replica.ts";
 
 /** Dependencies of `SnapshotTransfers`. */
-export interface SnapshotHost {
-  readonly nodeId: NodeId;
-  readonly transport: Transport;
-  readonly limits: MultiRaftLimits;
-  readonly events: MultiRaftEvents;
-  /** Returns monotonic time in milliseconds. */
-  readonly clock: () => number;
-  readonly after: (delayMs: number, run: () => void) => unknown;
-  /** Returns the load of this node or of a connected node, or null if the load is not known. */
-  readonly loadOf: (node: NodeId) => LeaderLoad | null;
+export interface SnapshotHost extends Pick<MultiRaftOptions, "nodeId" | "transport" | "limits" | "events" | "clock" | "after" | "loadOf" | "space"> {
   readonly isReader: (node: NodeId) => boolean;
   /** Epoch of the cluster map. */
   readonly epoch: number;
-  /** Returns whether this node is short of disk space. */
-  readonly space: () => SpaceState;
+  
   /** Makes a turn handle this shard soon, because Raft has new input. */
   wake(shard: ShardId): void;
   /** Returns the size of all entries that the present replicas have applied. */

@@ -1,5 +1,6 @@
 import type { LogIndex, NodeId, ShardId } from "../../types.ts";
 import type { Replica } from "../replica/replica.ts";
+import type { SnapshotHost } from "./host.ts";
 import type { LogHold } from "../replica/retention.ts";
 
 /** Maximum size of all held entries of a node, relative to the size that it always keeps. */
@@ -16,27 +17,21 @@ interface Receiver {
   endMs: number | null;
 }
 
-/** Dependencies of `LogHolds`. */
-interface LogHoldsHost {
-  readonly limits: { readonly retainedBytes: number };
-  readonly clock: () => number;
-  /** Makes a turn handle this shard soon. */
-  wake(shard: ShardId): void;
-}
+
 
 /**
  * Keeps the log entries that follow a snapshot until its receiver has them. Otherwise a busy shard
  * would compact them during the transfer, and the receiver would need one snapshot after another.
  */
 export class LogHolds {
-  readonly #host: LogHoldsHost;
+  readonly #host: SnapshotHost;
   readonly #bytesMax: number;
   /** The oldest receiver comes first. */
   readonly #receivers = new Set<Receiver>();
   /** Replicas whose last hold has ended because too much was held. */
   readonly #tooSlow = new WeakSet<Replica>();
 
-  constructor(host: LogHoldsHost) {
+  constructor(host: SnapshotHost) {
     this.#host = host;
     this.#bytesMax = heldRatio * host.limits.retainedBytes;
   }

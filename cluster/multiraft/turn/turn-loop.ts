@@ -9,7 +9,7 @@ import {
 } from "../../types.ts";
 import type { LeaderLoad } from "../interfaces/load.ts";
 import type { MultiRaftOptions, NewReplica } from "../interfaces/options.ts";
-import type { GroupsState } from "../peers/groups-host.ts";
+import type { GroupsHost } from "../peers/groups-host.ts";
 import type { Replica } from "../replica/replica.ts";
 import { HeavyCommands } from "../replica/turn-limits.ts";
 import { CommitNotices } from "./commit-notices.ts";
@@ -17,17 +17,14 @@ import { Outbox } from "./outbox.ts";
 import { StateWriter } from "./state-writer.ts";
 
 /** Dependencies of `TurnLoop`. */
-export interface TurnHost {
-  readonly options: MultiRaftOptions;
-  /** Returns the replica of a shard on this node, or null. */
-  replica(shard: ShardId): Replica | null;
+export interface TurnHost extends Pick<GroupsHost, "options" | "state" | "replica"> {
   /** Called when new shards are on disk, to start their replicas. */
   created(replicas: readonly NewReplica[]): void;
   /** Called when Raft wants to send a snapshot to a peer. */
   sendSnapshot(replica: Replica, to: NodeId): void;
   /** Called after a replica was handled. Its leader or term may have changed. */
   afterReady(replica: Replica): void;
-  readonly state: Readonly<Pick<GroupsState, "epoch" | "isStopping">>;
+  
 }
 
 /**
@@ -320,7 +317,11 @@ export class TurnLoop {
   }
 
   #handleReady(replica: Replica, mayWrite: boolean): void {
-    const entriesMax = replica.ahead.entriesMax(() => replica.isStopped || this.mark(replica));
+    const entriesMax = replica.ahead.entriesMax(() => {
+      if (!replica.isStopped) {
+        this.mark(replica);
+      }
+    });
     const result = replica.handleReady(this.#host.options.clock(), mayWrite, entriesMax);
     for (const message of result.messages) {
       if (message.type === "InstallSnapshot") {

@@ -103,24 +103,27 @@ export async function scanChain(
   };
   // The newest point needs the head, so only earlier segments can be passed over.
   const readUnlessRefused = (number: number, check?: "sizes" | "bytes") =>
-    read(number, check).catch((error: unknown) =>
-      number < (head?.number ?? 0)
-        ? void (refusal = refusedFileOrThrow(error))
-        : Promise.reject(error),
-    );
+    read(number, check).catch((error: unknown) => {
+      if (number >= (head?.number ?? 0)) {
+        throw error;
+      }
+      refusal = refusedFileOrThrow(error);
+      return undefined;
+    });
   for (const number of suspects) {
-    await (listed.some(([first, last]) => first <= number && number <= last) &&
-      readUnlessRefused(number, "bytes"));
+    if (listed.some(([first, last]) => first <= number && number <= last)) {
+      await readUnlessRefused(number, "bytes");
+    }
   }
   for (const { number } of damaged.filter((it) => it.chain === chain.name)) {
     problems.set(number, `the segment ${segmentTarget(chain, number).name} is damaged`);
   }
   const stretches: Stretch[] = [];
-  for (let [first, last] of [...problems.keys()].reduce(
-    (runs, it) => without(runs, it, it),
-    listed,
-  )) {
-    await (last < (head?.number ?? 0) && !problems.has(last + 1) && readUnlessRefused(last + 1));
+  const intact = [...problems.keys()].reduce((runs, it) => without(runs, it, it), listed);
+  for (let [first, last] of intact) {
+    if (last < (head?.number ?? 0) && !problems.has(last + 1)) {
+      await readUnlessRefused(last + 1);
+    }
     last = Math.min(last, head?.number ?? last);
     let [start, end]: (Manifest | null | undefined)[] = [null, null];
     while (first <= last && !(start = await readUnlessRefused(first))) {

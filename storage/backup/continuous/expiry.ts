@@ -85,7 +85,9 @@ export async function expireSegments(
       leftMs -= lengthMs;
     }
     needed.push(...(await basesToKeep(scanned, oldest, work)));
-    hidden.push(...(scanned.refusal && oldest === null ? [scanned] : []));
+    if (scanned.refusal && oldest === null) {
+      hidden.push(scanned);
+    }
   }
   // Segments that the target has not shown may need any backup before the next ones that it has.
   for (const { chain } of hidden) {

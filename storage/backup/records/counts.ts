@@ -1,13 +1,7 @@
 import * as field from "../../codec/fields.ts";
 
 /** The numbers of records outside of namespaces. */
-interface NativeCounts {
-  readonly roles: number;
-  readonly users: number;
-  readonly groups: number;
-  readonly keys: number;
-  readonly answers: number;
-}
+type NativeCounts = Readonly<Record<"roles" | "users" | "groups" | "keys" | "answers", number>>;
 
 /** The number of records of each kind in a stream. The names are those of the manifest. */
 export interface RecordCounts extends NativeCounts {
@@ -22,13 +16,7 @@ export interface EndRecord extends NativeCounts, Partial<Omit<RecordCounts, keyo
 
 const { uint } = field;
 
-const nativeCountFields: field.Fields<NativeCounts> = {
-  roles: uint,
-  users: uint,
-  groups: uint,
-  keys: uint,
-  answers: uint,
-};
+const nativeCountFields = { roles: uint, users: uint, groups: uint, keys: uint, answers: uint };
 
 const namespaceCountFields = { namespaces: uint, namespace_keys: uint };
 
@@ -38,7 +26,7 @@ export const countFields: field.Fields<RecordCounts> = {
   ...namespaceCountFields,
 };
 
-const nativeCounts = field.struct(nativeCountFields);
+const nativeCounts = field.struct<NativeCounts>(nativeCountFields);
 const namespaceCounts = field.struct(namespaceCountFields);
 
 /** The binary form of an `EndRecord`. It has the counts of namespaces only if there are any. */

@@ -26,18 +26,8 @@ export interface ChunkRecord {
 }
 
 type KeyRecord = MaybeLarge & { readonly type: "key"; readonly key: Uint8Array };
-type OtherRecord = {
-  readonly type:
-    | "begin"
-    | "access"
-    | "role"
-    | "user"
-    | "group"
-    | "answer"
-    | "segment"
-    | "drop"
-    | "end";
-};
+type OtherType = "begin" | "access" | "role" | "user" | "group" | "answer" | "segment" | "drop";
+type OtherRecord = { readonly type: OtherType | "end" };
 type NamespaceRecord = NamespaceHead | NamespaceItem;
 
 /** A large value whose `upload` record has passed, but not its key. */
