@@ -17,7 +17,7 @@ const startTimeoutsMs = {
   serving: 0,
 };
 
-/** Pauses between two looks at the activity. */
+/** Pauses between two checks of the activity. */
 const pausesMs = { starting: 100, started: 1000, failed: 5000 };
 /** Minimum time between two messages that change only the text. Each one starts a process. */
 const statusMs = 1000;

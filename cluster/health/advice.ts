@@ -17,7 +17,7 @@ export const joinCommand = "`flotilla start --join PEER_ADDRESS`";
 /** The part of its quota from which a namespace is a risk. It equals the limit of the alert. */
 export const quotaShareMax = 0.8;
 
-/** The way to free space in a namespace. Deleted values count until they are compacted. */
+/** The advice for freeing space in a namespace. Deleted values count until they are compacted. */
 const shrinkAdvice = "delete keys with `etcdctl del` and then run `etcdctl compact REVISION`";
 
 /** Returns the command that saves all keys at the feature level of the cluster. */
@@ -25,7 +25,7 @@ export function backupCommand({ state }: Situation): string {
   return supports(state, "backups") ? "`flotilla backup TARGET`" : "`flotilla export > FILE`";
 }
 
-/** Returns the way to a recovery, as the end of a sentence. */
+/** Returns the advice to run a recovery, as the end of a sentence. */
 export function recoveryAdvice({ state }: Situation): string {
   const old = state.nodes
     .filter(({ isUp, featureLevel }) => isUp && (featureLevel ?? Infinity) < featureLevels.recovery)
@@ -55,7 +55,7 @@ function awaitsAdmission(id: string, { state }: Situation): boolean {
   return state.shards.some(({ emptyVoters }) => emptyVoters.includes(id));
 }
 
-/** Returns the way to get nodes back. A further process starts only with its process 1. */
+/** Returns the advice for bringing nodes back. A further process starts only with its process 1. */
 export function restartAdvice(away: readonly ReportedNode[], situation: Situation): string {
   const [services, held] = [new Set<string>(), new Array<string>()];
   for (const node of away) {
@@ -179,7 +179,7 @@ function lacksMachines({ voting, state }: Situation): boolean {
   return usable.length >= factor && placeable < factor;
 }
 
-/** Returns the ways to make the nodes suffice. It never suggests fewer than three replicas. */
+/** Returns the advice for a cluster with too few nodes. It never suggests fewer than three replicas. */
 export function addNodesAdvice(situation: Situation): string {
   if (lacksMachines(situation)) {
     return `Add a machine with ${joinCommand}.`;
@@ -190,7 +190,7 @@ export function addNodesAdvice(situation: Situation): string {
   return `Add ${missing === 1 ? "a node" : `${missing} nodes`} with ${joinCommand}${mayLower ? `, or run \`flotilla replicas set ${usable}\`` : ""}.`;
 }
 
-/** Returns the way to get missing replicas back. */
+/** Returns the advice for shards with missing replicas. */
 export function missingReplicasAdvice(situation: Situation): string {
   const { away, state } = situation;
   const needed = away.filter((node) => node.role !== "reader" && !isDrained(node, state));
@@ -212,7 +212,7 @@ export function describeMissingSpace({ id, load }: ReportedNode): string {
   return `${id} needs ${Math.max(1, Math.ceil((load.neededBytes - freeBytes) / 2 ** 20))} MiB more`;
 }
 
-/** Returns the ways to get more free space. */
+/** Returns the advice for freeing disk space. */
 export function freeSpaceAdvice({ state }: Situation): string {
   const native =
     "Enlarge the disk or delete other files on it, or delete keys with `flotilla del --prefix PREFIX`.";

@@ -535,7 +535,7 @@ export const rules = {
   ...backupRules,
 } as const satisfies Readonly<Record<string, FindingRule>>;
 
-/** Returns one finding for a whole list, unless it is empty. */
+/** Returns one finding that describes all items, or none if the list is empty. */
 function unlessEmpty<T>(
   items: readonly T[],
   describe: (items: readonly T[]) => FindingText,
@@ -557,7 +557,7 @@ function forEachNode(
     });
 }
 
-/** Looks at each namespace, unless a restore of the whole cluster explains its state. */
+/** Checks each namespace, unless a restore of the whole cluster explains its state. */
 function forEachNamespace(
   find: (name: string, usage: NamespaceUsage) => readonly FindingText[],
 ): FindingRule["find"] {

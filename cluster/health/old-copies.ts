@@ -1,4 +1,4 @@
-/** The steps for a shard that has no majority without its old copies. A recovery comes last. */
+/** The advice for a shard that has no majority without its old copies. A recovery comes last. */
 export const oldCopyAdvice: string =
   "Start the nodes that are down, or start the old copies with their newest directories. " +
   "If you have put all nodes back on purpose, start them once with `--accept-old-copy`. " +

@@ -164,7 +164,7 @@ export interface ExposedKey {
 /** The state of an issuer of JWTs on one node. */
 export interface IssuerFacts {
   readonly name: string;
-  /** Its name, its address and the audience, which all nodes must share. */
+  /** Its name, address and audience, which all nodes must share. Nodes send it under this name. */
   readonly terms: string;
   /** The reason why the last fetch of its keys failed. Empty if it did not. */
   readonly failure: string;

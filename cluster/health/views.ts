@@ -38,7 +38,7 @@ const electionMsMax = 3000;
 
 /**
  * Combines the views of the nodes into one state, without loads. One view is not enough: a node
- * that is cut off takes all others for dead, and a node knows only the lag of the shards it leads.
+ * that is cut off considers all others dead, and a node knows only the lag of the shards it leads.
  */
 export function combine({ views: all, foreignUrls, silences }: NodeAnswers): ClusterState {
   const [{ document } = all[0]] = bestFirst(all);
@@ -93,8 +93,7 @@ export function bestFirst(views: readonly ReportedView[]): readonly ReportedView
 }
 
 /**
- * Counts the bad links of each node. A missing link weighs more than an unstable one. The word of
- * either end counts, because a link can fail in one direction.
+ * Counts the bad links of each node. A missing link weighs more than an unstable one. A report from either end counts, because a link can fail in one direction.
  */
 export function badLinkCounts(views: readonly ReportedView[]): ReadonlyMap<string, number> {
   const weights = new Map(views.map(({ nodeId }) => [nodeId, new Map<string, number>()]));

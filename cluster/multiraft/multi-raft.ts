@@ -198,7 +198,7 @@ export class MultiRaft {
     return null;
   }
 
-  /** Held groups lead nothing, serve nobody and ignore all frames. Their time stands still. */
+  /** Pauses or resumes all groups. While paused, they resign, refuse clients, ignore frames and get no ticks. */
   hold(isHeld: boolean): void {
     this.#state.isHeld = isHeld;
     for (const replica of this.#replicas.values()) {

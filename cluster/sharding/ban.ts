@@ -71,7 +71,7 @@ function placed(shard: ShardRecord, nodes: readonly NodeRecord[], survivor?: Nod
   const staying = nodes.map(({ id }) => id);
   const voting = nodes.filter((node) => !isReader(node)).map(({ id }) => id);
   const first = survivor === undefined ? [] : [survivor];
-  // A survivor that was losing its vote takes it back from a node of its own machine.
+  // If the survivor's vote was moving to another node of its machine, that move is undone.
   const back = nodes.find(({ id }) => id === survivor && !shard.voters.includes(id));
   const rival = nodes.find(
     (node) =>

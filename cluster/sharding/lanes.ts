@@ -32,7 +32,7 @@ export function wholeLanes(
 
 /**
  * Divides shards among `count` lanes, whose numbers of shards then differ by at most one. A shard
- * goes where most of its voters are, while that lane has room.
+ * goes where most of its voters are, unless that lane is full.
  */
 export function* fillLanes<T extends LaneItem>(
   items: readonly T[],

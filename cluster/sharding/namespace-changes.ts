@@ -23,7 +23,7 @@ export function namespaceNamed(
 }
 
 /**
- * Adds a namespace, or returns why not. A successor of a stillborn one gets a new id, because the
+ * Adds a namespace, or returns why not. If it replaces one that was never opened, it gets a new id, because the
  * first group may still exist on a node that is cut off.
  */
 export function withNewNamespace(

@@ -22,7 +22,7 @@ const shardsPerNode = 2;
 
 /**
  * Returns how many shards the cluster should add, or null. It judges the median size, because more
- * shards do not shrink one that a single tag has filled. The advice leaves room to double the data
+ * shards do not shrink one that a single tag has filled. The advice allows for doubling the data
  * or the nodes. There is none while a reconfiguration changes the ring.
  */
 export function recommendShards(

@@ -157,7 +157,7 @@ export const reconfigurationLimits = {
   ended: 32,
   /** Maximum number of reconfigurations that have not ended. */
   active: 64,
-  /** Maximum number of them that add or remove shards, so that repairs have room. */
+  /** Maximum number of them that add or remove shards, so that repairs can still begin. */
   ring: 48,
 } as const;
 

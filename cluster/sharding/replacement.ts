@@ -97,7 +97,7 @@ export function spareVoterCount({ id, voters }: ShardReplicas, replicationFactor
   return isMeta ? 2 : 0;
 }
 
-/** Says what to add so that a group of `size` voters finds a place for another. */
+/** Says what an operator must add so that a group of `size` voters can place another voter. */
 export function capacityAdvice(
   map: Pick<ClusterMap, "nodes">,
   voters: readonly NodeId[],
@@ -144,7 +144,7 @@ export class NodeChooser {
   take(shard: ShardReplicas, leaving: NodeId | null, size = shard.voters.length): NodeId | null {
     const { machines } = this;
     const from = leaving === null ? [] : [leaving];
-    // A move that has begun may be taken back, so its old voters keep their room.
+    // A move that has begun may be taken back, so its old voters still count.
     const old = this.#begun.get(shard.id)?.flatMap((move) => move.from) ?? [];
     const present = [...new Set([...shard.voters, ...old])];
     const staying = shard.voters.filter((id) => id !== leaving);

@@ -10,7 +10,7 @@ export interface PeerSearchResult {
   readonly address: string;
 }
 
-/** The knowledge about one `host:port` whose host is a name. */
+/** The cached addresses of one `host:port` whose host is a name. */
 interface HostEntry {
   /** IP addresses with the port, from the last lookup. Empty if there was none, or if it failed. */
   known: readonly string[];

@@ -11,7 +11,7 @@ import { pathOf, type TargetListing, type Target } from "./targets/target.ts";
 /** Number of folders that a message names. */
 const foldersMax = 5;
 
-/** Writes the target of a backup in a hint, for example as a command. */
+/** Formats the name of a suggested backup, for example as a command. */
 export type ShowTarget = (target: string, isEncrypted: boolean) => string;
 
 /** Returns why a target has no manifest, and what its user has probably meant. */

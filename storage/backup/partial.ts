@@ -1,13 +1,9 @@
 import { frameBytesAt, isFailure, lengthBytes } from "./records/records.ts";
 
-/** The manifest of a backup that lacks damaged keys. Under this name, it makes no backup count. */
+/** The manifest's name in a backup that lacks damaged keys, so that it does not count as complete. */
 export const partialManifestFile = "manifest.partial.json";
 
-/**
- * Turns the stream of a damaged cluster into a whole one, and reports what it lacks. Such a stream
- * has a failure just before its record `end`, so that every other reader refuses it. Passes all
- * other streams on unchanged.
- */
+/** Lets a backup of a damaged cluster be stored. Its stream has a failure frame just before `end`, so that ordinary readers refuse it. This removes that frame and passes its text to `onLoss`. Other streams are unchanged. */
 export async function* acceptingLoss(
   stream: AsyncIterable<Uint8Array>,
   onLoss: (sentences: string) => void,

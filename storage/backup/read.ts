@@ -16,7 +16,7 @@ export interface ReadOptions {
   /** In place of `key`: the one that fits is used. */
   readonly keys?: readonly BackupKey[] | undefined;
   readonly signal?: AbortSignal | undefined;
-  /** Writes the backup that an error suggests in place of the target. */
+  /** Formats the backups that an error suggests if the target itself is none. */
   readonly show?: ShowTarget;
 }
 
@@ -73,7 +73,7 @@ async function* readBatches(
   const files = new DataFileReader(target, cipher);
   const reader = new RecordReader();
   let path = "";
-  /** The batch with `end`, which waits until nothing can fail any more. */
+  /** The batch with `end`. It is held back until all checks have passed. */
   let last: RecordBatch | null = null;
   try {
     for (const file of manifest.files) {
@@ -116,7 +116,7 @@ function agrees(record: BackupRecord | undefined, manifest: Manifest): boolean {
   return record?.type !== "end" || differingCount(record, manifest.counts) === undefined;
 }
 
-/** Adds the file to an error of the records. */
+/** Converts an error of decoding into a `BackupError` that names the file. */
 function describe(error: unknown, path: string): unknown {
   if (error instanceof CodecError && error.code === "unsupported_version") {
     const message = `${path} has records that this release does not know (${error.message})`;

@@ -134,7 +134,7 @@ class BackupWriter {
     signal?.throwIfAborted();
     const file = this.#options.isPartial?.() === true ? partialManifestFile : manifestFile;
     if (await this.#target.publish(file, encodeManifest(manifest, this.#cipher))) {
-      // The files of killed and of slower writers can no longer become a backup.
+      // The files of other writers, killed or slower, can no longer become a backup.
       const others = present.filter((name) => isLeftover(name) && !this.names.includes(name));
       await removeAll(this.#target, others);
     }
@@ -232,7 +232,7 @@ class BackupWriter {
   }
 }
 
-/** Returns the part of a manifest that its records decide. */
+/** Returns the properties of a manifest that follow from the records. */
 export function summaryOfStream(begin: BeginRecord, segment: SegmentRecord | null, end: EndRecord) {
   const revisions = begin.shards.filter(({ shard }) => shard !== 0).map((it) => it.revision);
   return {

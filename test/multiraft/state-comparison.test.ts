@@ -14,9 +14,9 @@ const [n1, n2, n3] = ids as [NodeId, NodeId, NodeId];
 
 const three = [n1, n2, n3];
 
-const from = (id: NodeId, claim: ReturnType<typeof at>) => ({
+const from = (id: NodeId, reported: ReturnType<typeof at>) => ({
   from: id,
-  claim,
+  reported,
   isQuestion: false,
 });
 
@@ -36,7 +36,7 @@ class Member {
     this.#digestAt = digestAt;
   }
 
-  claim(): ReturnType<typeof at> {
+  digest(): ReturnType<typeof at> {
     return at(this.applied, this.#digestAt(this.applied));
   }
 }
@@ -44,7 +44,7 @@ class Member {
 interface Word {
   readonly from: NodeId;
   readonly to: NodeId;
-  readonly claim: ReturnType<typeof at>;
+  readonly reported: ReturnType<typeof at>;
   readonly isQuestion: boolean;
 }
 
@@ -67,7 +67,7 @@ class Group {
     assert.ok(leader);
     const ids = others.map(({ id }) => id);
     if (leader.comparison.isDue(LogIndex(leader.applied), ids)) {
-      this.#follow(leader, leader.comparison.ask(leader.claim(), this.voters), true);
+      this.#follow(leader, leader.comparison.ask(leader.digest(), this.voters), true);
     }
   }
 
@@ -75,19 +75,19 @@ class Group {
     while (member.applied < to) {
       member.applied += 1;
       if (member.applied === member.comparison.wantedIndex) {
-        this.#follow(member, member.comparison.reached(member.claim(), this.voters));
+        this.#follow(member, member.comparison.reached(member.digest(), this.voters));
       }
     }
   }
 
-  deliver({ from, to, claim, isQuestion }: Word): void {
+  deliver({ from, to, reported, isQuestion }: Word): void {
     const member = this.members.find(({ id }) => id === to);
     assert.ok(member);
     const { comparison, applied } = member;
-    if (claim.index === applied) {
-      this.#follow(member, comparison.reached(member.claim(), this.voters));
+    if (reported.index === applied) {
+      this.#follow(member, comparison.reached(member.digest(), this.voters));
     }
-    const word = { from, claim, isQuestion };
+    const word = { from, reported, isQuestion };
     this.#follow(member, comparison.heard(word, LogIndex(applied), this.voters));
   }
 
@@ -102,7 +102,7 @@ class Group {
     member.findings.push(...findings);
     for (const { id } of this.members) {
       if (tell !== null && id !== member.id && (to === null || to === id)) {
-        this.words.push({ from: member.id, to: id, claim: tell, isQuestion });
+        this.words.push({ from: member.id, to: id, reported: tell, isQuestion });
       }
     }
   }

@@ -29,7 +29,7 @@ export interface DigestCheckHost extends GroupsHost {
   quarantine(replica: Replica): void;
 }
 
-/** Number of election timeouts for which a wrong replica leaves its shard to the others in vain. */
+/** Number of election timeouts that a wrong replica waits for another voter before it serves again. */
 const takeoverTimeouts = 3;
 
 /**
@@ -37,8 +37,7 @@ const takeoverTimeouts = 3;
  * serving clients at once, hands over its leadership, and starts again in quarantine. The
  * comparison itself is in state-comparison.ts. A damaged replica also stops serving and leading if
  * another voter can take over, but it keeps its data until the node repairs its files. So does a
- * replica whose rows do not match its digest, until it is a learner, and so does a halted one; see
- * state/wrong-rows.ts.
+ * replica whose rows do not match its digest, until it is a learner, and so does a halted one; see wrong-rows.ts.
  */
 export class DigestCheck {
   readonly #host: DigestCheckHost;
@@ -46,7 +45,7 @@ export class DigestCheck {
    * Replicas that are being taken out of service, with the number of ticks since this has begun.
    */
   readonly #retiring = new Map<Replica, number>();
-  /** For each wrong replica, the number of ticks since another one could last serve instead. */
+  /** For each wrong replica, the number of ticks in which no other voter could serve the shard. */
   readonly #ticksWithoutTakeover = new WeakMap<Replica, number>();
   #compareIn: number;
 
@@ -74,7 +73,7 @@ export class DigestCheck {
       ) {
         this.#suspend(replica);
       } else if (replica.isSuspended) {
-        // No other voter is better, as after a recovery.
+        // No voter with correct rows can take over, as may happen after a recovery.
         replica.returnToService();
       }
     }
@@ -128,10 +127,7 @@ export class DigestCheck {
     }
   }
 
-  /**
-   * Returns whether a voter that is not known to be wrong leads, or may soon. One that needs a
-   * snapshot never will, so the wait for it ends.
-   */
+  /** Returns whether a voter that is not known to be wrong leads, or may lead soon. The wait has a limit, because a voter that needs a snapshot never will. */
   #expectsTakeover(replica: Replica, elapsedTicks: number): boolean {
     const { raft, wrongMembers } = replica;
     const { peers, options } = this.#host;
@@ -157,23 +153,23 @@ export class DigestCheck {
    * Handles the digest of a peer's replica. Must be called before the messages of the same frame
    * are handled, because they may advance this replica beyond the index of the digest.
    */
-  heard(from: NodeId, { shard, isQuestion, ...claim }: ShardDigest): void {
+  heard(from: NodeId, { shard, isQuestion, ...reported }: ShardDigest): void {
     const replica = this.#host.replica(shard);
     if (replica === null || !replica.otherMembers().includes(from)) {
       return;
     }
     const { raft, machine, comparison } = replica;
-    if (isReport(claim)) {
-      replica.wrongMembers.add(from, haltIn(claim));
+    if (isReport(reported)) {
+      replica.wrongMembers.add(from, haltIn(reported));
       return;
     }
     if (!replica.isSuperseded) {
-      replica.halt?.heardApplied(claim.index);
+      replica.halt?.heardApplied(reported.index);
     }
     if (!replica.canServe) {
       return;
     }
-    if (claim.index === 0) {
+    if (reported.index === 0) {
       // The peer's replica is empty. If this replica is the leader, it must notice that. If the
       // peer was the leader, the group needs another leader. An idle replica does neither, so wake
       // it. If the peer is the only other voter, this replica must go on without it.
@@ -187,13 +183,13 @@ export class DigestCheck {
       return;
     }
     const { appliedIndex } = machine;
-    if (claim.index === appliedIndex) {
+    if (reported.index === appliedIndex) {
       this.reached(replica);
     }
     const { voters } = raft.configuration;
     this.#handleResult(
       replica,
-      comparison.heard({ from, claim, isQuestion }, appliedIndex, voters),
+      comparison.heard({ from, reported, isQuestion }, appliedIndex, voters),
     );
   }
 
@@ -264,10 +260,10 @@ export class DigestCheck {
 
   #sendDigest(
     replica: Replica,
-    word: Pick<ComparisonResult, "tell" | "to">,
+    result: Pick<ComparisonResult, "tell" | "to">,
     isQuestion = false,
   ): void {
-    const { tell, to } = word;
+    const { tell, to } = result;
     if (tell !== null) {
       for (const member of to === null ? replica.otherMembers() : [to]) {
         this.#host.tell(member, { shard: replica.shard, ...tell, isQuestion });
@@ -284,7 +280,7 @@ export class DigestCheck {
         this.#handOver(replica);
         continue;
       }
-      // Until the logs have been compared, the others may differ because they have lost entries.
+      // Wait for a commit of the present leader. Until then, the others may differ because they lost entries.
       if (isHere && !replica.hasCommittedInTerm) {
         continue;
       }

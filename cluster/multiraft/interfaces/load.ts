@@ -11,6 +11,6 @@ export interface LeaderLoad {
   readonly idleProcessors: number;
   /** Number of groups that the node leads. */
   readonly leaderships: number;
-  /** Release 0.3.0 and earlier ones do not say. */
+  /** Releases up to 0.3.0 omit it. */
   readonly roundTripsMs?: RoundTrips;
 }

@@ -73,7 +73,7 @@ export interface MultiRaftOptions {
   readonly events: MultiRaftEvents;
 }
 
-/** The floor of a leader's entries, and the commands that must precede all others of its term. */
+/** How a leader raises revisions: the new floor, and commands that it proposes before all others. */
 export interface RevisionJump {
   readonly floor: Revision;
   readonly commands: readonly Uint8Array[];
@@ -114,7 +114,7 @@ export interface MultiRaftLimits extends ProposalLimits {
    * read must see. After that, the leader must serve the read.
    */
   readonly readPatienceMs: number;
-  /** Maximum time that a heavy command waits for a turn with room. It is refused afterwards. */
+  /** Maximum time that a heavy command waits for a turn with enough budget. It is refused afterwards. */
   readonly heavyPatienceMs: number;
   /**
    * Limits for the applied log entries that are kept for followers that are slightly behind:

@@ -112,7 +112,7 @@ export interface TurnBatch {
 export interface RecoveredShard extends RestoredState {
   readonly shard: ShardId;
   readonly verdict: LogVerdict;
-  /** The last entry that a damaged replica had applied, if that can still be read. */
+  /** The last entry that a damaged replica had applied, if its id can still be read. */
   readonly lost?: Pick<Entry, "index" | "term">;
 }
 

@@ -3,7 +3,7 @@ import type { Raft } from "../../raft/raft.ts";
 import { type Entry, LogIndex, type ShardId } from "../../types.ts";
 import type { RecoveredShard } from "./store.ts";
 
-/** Names one entry. By R3, it also names all entries before it. */
+/** Identifies an entry. By Raft's log matching property, it also identifies all entries before it. */
 export interface EntryId {
   readonly index: number;
   readonly term: number;
@@ -99,10 +99,7 @@ export class TermHistory {
     return this.#idOf(this.#raft.commitIndex);
   }
 
-  /**
-   * The last entry that this replica knows as committed, and that may have a client's write. The
-   * replica must not give way to a log that lacks it.
-   */
+  /** The last committed entry that may contain a client's write. This replica must not be replaced from a log that lacks it. */
   get lastToKeep(): EntryId {
     const raft = this.#raft;
     let index = raft.commitIndex;
@@ -112,10 +109,7 @@ export class TermHistory {
     return this.#lost ?? this.#idOf(index);
   }
 
-  /**
-   * Returns whether this replica would lose writes if it gave way to a leader with this log. A
-   * later era does not count, because an operator has begun it.
-   */
+  /** Returns whether following a leader with this log would lose committed writes. A log of a later era does not count, because an operator has accepted that loss. */
   wouldLoseTo(outline: LogOutline): boolean {
     const { lastToKeep } = this;
     return eraOf(outline.last.term) <= eraOf(lastToKeep.term) && lacks(outline, lastToKeep);
@@ -126,7 +120,7 @@ export class TermHistory {
     return this.#unapplied?.index === index && this.#unapplied.term === term;
   }
 
-  /** Remembers that no client has had an answer for an entry. Null takes that back. */
+  /** Remembers that no client has had an answer for an entry. Null clears the record. */
   noteUnapplied(entry: EntryId | null): void {
     this.#unapplied = entry === null ? undefined : { index: entry.index, term: entry.term };
     this.#store();
@@ -180,10 +174,7 @@ export class TermHistory {
   }
 }
 
-/**
- * Drops the oldest starts. Those after skipped terms go last, because two logs part at an election
- * that follows an outage.
- */
+/** Drops the oldest starts above the limit. Starts that follow skipped terms are dropped last, because logs diverge at an election after an outage. */
 function bounded(starts: TermStart[]): readonly TermStart[] {
   while (starts.length > startsMax) {
     const ordinary = starts.findIndex(({ term, previousTerm }) => term === previousTerm + 1);

@@ -182,7 +182,7 @@ export interface HelloRequest {
   readonly abandons?: string;
   /** Number of bytes that the sender has verified, while it checks its data directory. */
   readonly checkedBytes?: number;
-  /** Stamp of a decision about copies, for which the receiver should stand still. */
+  /** Stamp of a decision about old copies. Asks the receiver to stay inactive until it is made. */
   readonly promise?: number;
 }
 
@@ -292,7 +292,7 @@ export interface Frame {
   readonly turn?: number;
   /**
    * Time since a majority has last followed the sender, in the one of its groups where that is
-   * longest ago. Omitted if it leads none. See staleness/freshness.ts.
+   * longest ago. Omitted if it leads none. See reads/freshness.ts.
    */
   readonly unconfirmedMs?: number;
   /**

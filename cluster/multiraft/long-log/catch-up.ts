@@ -13,8 +13,7 @@ const roundBytes = 2 * 1024 * 1024;
 /** Rounds grow up to this size while clients write too fast for the usual one. */
 const roundBytesMax = 4 * roundBytes;
 /**
- * Part of its time that a busy leader uses for reading, as long as the member gains enough on the
- * clients.
+ * Part of its time that a busy leader uses for reading, as long as the member catches up fast enough.
  */
 const readShare = 0.25;
 /** Time after which a full queue to the member is checked again. */
@@ -142,7 +141,7 @@ function newQueue(to: NodeId): PeerQueue {
   return { to, replicas: new Set(), isRunning: false, lastRound: "", writtenBytes: null };
 }
 
-/** Returns the entries that each replica of a lane waits for, and removes the other replicas. */
+/** Returns the entries that each replica of a queue waits for, and removes the other replicas. */
 function wantedBy({ to, replicas }: PeerQueue): ReadonlyMap<Replica, WantedEntries> {
   const found = new Map<Replica, WantedEntries>();
   for (const replica of replicas) {

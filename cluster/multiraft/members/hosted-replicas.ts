@@ -9,9 +9,9 @@ import type { TurnLoop } from "../turn/turn-loop.ts";
 /** Dependencies of `HostedReplicas`. */
 export interface HostedReplicasHost extends Pick<GroupsHost, "options" | "state"> {
   readonly turn: TurnLoop;
-  /** Called when a replica has become one of this node's. */
+  /** Called when a replica has been opened. */
   opened(replica: Replica): void;
-  /** Called when it no longer is, before it stops. */
+  /** Called when a replica is removed from this node, before it stops. */
   closed(replica: Replica): void;
   /** See `ReplicaOptions.onComparable`. */
   comparable(replica: Replica): void;

@@ -24,11 +24,7 @@ interface Distance {
   isDoubtful: boolean;
 }
 
-/**
- * Estimates how far away the peers are, apart from how busy anybody is. A distance is the shortest
- * round trip of two periods. On a busy node, machine or link, every answer can be late. Then the
- * distance may shrink, but does not grow. If it was never measured otherwise, it is not known.
- */
+/** Estimates the network distance of each peer, without the delays of load. A distance is the shortest round trip of the last two periods. On a busy node, machine or link, every answer can be late, so the distance may then shrink but not grow. It is unknown if it was measured only under load. */
 export class Distances {
   readonly #peers = new Map<NodeId, Distance>();
   #periodEndMs = 0;

@@ -125,7 +125,7 @@ export class QuietLinks {
     for (const [peer, link] of this.#links) {
       const isQuiet = this.#isQuiet(link);
       if (isQuiet) {
-        // The time for an answer begins only when the link is needed, and includes the way there.
+        // The time for an answer begins only when the link is needed, and includes the round trip.
         peers.heard(peer, now + link.roundTripTicks);
       }
       const isSilent = peers.isSilent(peer, now, options.limits.silentPeerTicks);

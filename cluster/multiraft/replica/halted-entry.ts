@@ -13,7 +13,7 @@ export class HaltedEntry implements Halt {
   readonly stack: string;
   /** See `FailedCommand.transaction`. */
   readonly transaction: string | null;
-  /** Whether the replica leads, and no voter that it reaches could go on instead. */
+  /** Whether the replica leads, and no voter that it reaches could take over. */
   haltsShard = false;
   readonly #id: EntryId;
   readonly #terms: TermHistory;

@@ -113,10 +113,10 @@ export class Proposals {
   }
 
   /**
-   * Removes as many commands from the queue as the turn has room for. Returns them in groups. Each
+   * Removes as many commands from the queue as the budget of the turn allows. Returns them in groups. Each
    * group becomes one log entry and is limited in number and size of commands.
    */
-  takeGroups(share: TurnBudget): CommandGroup[] {
+  takeGroups(budget: TurnBudget): CommandGroup[] {
     const { entryCommandsMax, entryBytesMax } = this.#limits;
     const groups: CommandGroup[] = [];
     const postponed: Queued[] = [];
@@ -124,7 +124,7 @@ export class Proposals {
     let groupBytes = 0;
     for (const queued of this.#queue) {
       const { command, done, weight } = queued;
-      if (!share.takes(weight)) {
+      if (!budget.takes(weight)) {
         postponed.push(queued);
         continue;
       }

@@ -125,9 +125,7 @@ export class Replica {
   successors: VotersAfterRemoval | null = null;
   /** Whether stored rows of the state are damaged. Reads of these rows fail. */
   isDamaged = false;
-  /**
-   * Whether it is out of service only because of such damage or of wrong rows. Its log is complete.
-   */
+  /** Whether it is out of service only because of damaged or wrong rows. Its log is complete. */
   isSuspended = false;
   /** Whether the cluster map wants this replica. True as long as there is no map. */
   isWanted = true;
@@ -143,10 +141,7 @@ export class Replica {
   requestsTotal = 0;
   /** Number of ticks since this replica last knew a leader. */
   leaderlessTicks = 0;
-  /**
-   * Whether the group may have gone on without this replica, unseen: since its start, or since an
-   * outage, it has not caught up with a leader.
-   */
+  /** Whether the group may have committed entries that this replica does not know of. True from its start or from an outage until it has caught up with a leader. */
   mayHaveMissedEntries: boolean;
 
   constructor({ recovered, ...options }: ReplicaOptions) {
@@ -182,7 +177,7 @@ export class Replica {
 
   /**
    * Queues a command for the next turn. See `Proposals.enqueue`. Refuses it while a halted voter
-   * has no room for it, so that this voter can still acknowledge the changes of members that
+   * is too far behind, so that this voter can still acknowledge the changes of members that
    * replace it.
    */
   propose(
@@ -203,7 +198,7 @@ export class Replica {
     return !this.isDamaged && this.#halt === null && this.propose(command, done);
   }
 
-  /** Another leader may have renewed a lease since its expiration was queued. */
+  /** Drops the due commands of an earlier term, because another leader may have renewed their leases. */
   #withdrawOutdated(): void {
     if (this.#dueTerm !== this.raft.term) {
       this.#dueTerm = this.raft.term;
@@ -224,11 +219,11 @@ export class Replica {
   }
 
   /**
-   * Turns queued commands into log entries, as many as `share` has room for. Called only when no
+   * Turns queued commands into log entries, as many as `budget` allows. Called only when no
    * write is in flight. Commands that arrive during a write share the next entry, so entries get
    * larger under load. A replica that does not lead refuses all commands at once.
    */
-  proposeQueued(floor: Revision, share: TurnBudget): void {
+  proposeQueued(floor: Revision, budget: TurnBudget): void {
     this.#withdrawOutdated();
     if (!this.proposals.hasDue) {
       return;
@@ -239,7 +234,7 @@ export class Replica {
       }
       return;
     }
-    for (const group of this.proposals.takeGroups(share)) {
+    for (const group of this.proposals.takeGroups(budget)) {
       const payload = payloadSlabs.keep(this.#options.encodePayload(floor, group.commands, this.shard));
       const result = this.raft.propose([payload]);
       if (result.type === "accepted") {
@@ -361,7 +356,7 @@ export class Replica {
     return this.#skippedBytes > skippedBytesMax;
   }
 
-  /** Whether it takes no further entry. Only a leader of release 0.6.0 sends so many. */
+  /** Whether it must drop further entries. Only a leader of release 0.6.0 sends so many. */
   get isFull(): boolean {
     return this.#skippedBytes > 3 * skippedBytesMax;
   }
@@ -468,7 +463,7 @@ export class Replica {
     return this.#halt;
   }
 
-  /** The same, but only if this replica leads, and so knows that the whole shard has halted. */
+  /** Like `halt`, but only if this replica leads and knows that the whole shard has halted. */
   get shardHalt(): HaltedEntry | null {
     return this.#halt?.haltsShard === true && this.raft.isLeader ? this.#halt : null;
   }
@@ -650,7 +645,7 @@ export class Replica {
     return this.#isOutOfService;
   }
 
-  /** Lets a replica that stands back serve its intact keys again. */
+  /** Lets a suspended replica serve its intact keys again. */
   returnToService(): void {
     this.#isOutOfService = false;
     this.isSuspended = false;
@@ -717,7 +712,7 @@ export class Replica {
     return this.#members.others;
   }
 
-  /** Every request and every tick asks for these, so they are derived once for a configuration. */
+  /** Cached for each configuration, because every request and every tick needs it. */
   get #members(): MembershipView {
     const { configuration, id } = this.raft;
     if (this.#derived?.configuration !== configuration) {

@@ -10,7 +10,7 @@ export interface DigestAtIndex {
 /** Digest that another member has sent. */
 export interface ReceivedDigest {
   readonly from: NodeId;
-  readonly claim: DigestAtIndex;
+  readonly reported: DigestAtIndex;
   /** Whether the member also asks for this replica's digest. */
   readonly isQuestion: boolean;
 }
@@ -90,31 +90,31 @@ export class StateComparison {
   }
 
   /** Starts a comparison as the leader. Returns the digest to send to all members. */
-  ask(claim: DigestAtIndex, voters: readonly NodeId[]): ComparisonResult {
-    const round = this.#round(claim.index);
+  ask(reported: DigestAtIndex, voters: readonly NodeId[]): ComparisonResult {
+    const round = this.#round(reported.index);
     if (round !== null) {
       round.isBroadcast = true;
     }
-    return { ...this.reached(claim, voters), tell: claim, to: null };
+    return { ...this.reached(reported, voters), tell: reported, to: null };
   }
 
   /** Handles the digest that this replica has computed. */
-  reached(claim: DigestAtIndex, voters: readonly NodeId[]): ComparisonResult {
-    return this.#add(this.#id, claim, voters);
+  reached(reported: DigestAtIndex, voters: readonly NodeId[]): ComparisonResult {
+    return this.#add(this.#id, reported, voters);
   }
 
   /**
    * Handles the digest of another member. Ignores it if this replica has already passed its index
    * without computing a digest there.
    */
-  heard(word: ReceivedDigest, appliedIndex: LogIndex, voters: readonly NodeId[]): ComparisonResult {
-    const { from, claim, isQuestion } = word;
-    const isComparable = claim.index >= appliedIndex || this.#rounds.has(claim.index);
-    const round = isComparable ? this.#round(claim.index) : null;
+  heard(received: ReceivedDigest, appliedIndex: LogIndex, voters: readonly NodeId[]): ComparisonResult {
+    const { from, reported, isQuestion } = received;
+    const isComparable = reported.index >= appliedIndex || this.#rounds.has(reported.index);
+    const round = isComparable ? this.#round(reported.index) : null;
     if (round !== null && isQuestion) {
       round.asker = from;
     }
-    return isComparable ? this.#add(from, claim, voters) : nothing;
+    return isComparable ? this.#add(from, reported, voters) : nothing;
   }
 
   #add(

@@ -5,15 +5,12 @@ import type { EntriesAhead } from "../interfaces/state-machine.ts";
 /** Maximum weight of a light command. A turn takes all light commands, however many there are. */
 export const lightBytesMax = 16 * 1024;
 
-/** Returns whether a command of this weight has to wait until a turn has room for it. */
+/** Returns whether a command of this weight has to wait until a turn has budget for it. */
 export function isHeavy(weight: number): boolean {
   return weight > lightBytesMax;
 }
 
-/**
- * The room for heavy commands in one turn, which all replicas of a node share. A turn takes heavy
- * commands until their total weight reaches the room. The others wait for a later turn.
- */
+/** The budget for heavy commands in one turn, which all replicas of a node share. A turn takes heavy commands until their total weight reaches the budget. The others wait for a later turn. */
 export class TurnBudget {
   #bytesLeft: number;
 
@@ -21,12 +18,12 @@ export class TurnBudget {
     this.#bytesLeft = bytes;
   }
 
-  /** Room that is left. Negative if the last heavy command was larger than the room. */
+  /** The remaining budget. Negative if the last heavy command has exceeded it. */
   get bytesLeft(): number {
     return this.#bytesLeft;
   }
 
-  /** Checks whether this turn has room for a command of this weight, and reserves the room. */
+  /** Returns whether this turn takes a command of this weight, and charges a heavy one to the budget. */
   takes(weight: number): boolean {
     if (!isHeavy(weight)) {
       return true;
@@ -69,7 +66,7 @@ const pauseRatio = 4;
 const pauseMaxMs = 1500;
 /** Time after a light command in which further ones are expected. */
 const lightExpectedMs = 250;
-/** Part of a turn's room that heavy commands must fill to count as the cause of a delay. */
+/** Part of a turn's budget that heavy commands must fill to count as the cause of a delay. */
 const delayingShare = 0.25;
 
 /**
@@ -112,7 +109,7 @@ export class HeavyCommands {
     return pauseMs > 0 ? pauseMs : this.#budget > 0 ? 0 : null;
   }
 
-  /** Starts a turn that proposes commands of these replicas. Returns its room for heavy ones. */
+  /** Starts a turn that proposes commands of these replicas. Returns its budget for heavy ones. */
   nextTurn(replicas: readonly Proposer[]): TurnBudget {
     this.#turnStartMs = this.#clock();
     // The meta shard only does housekeeping, for which bulk work need not pause.

@@ -34,7 +34,7 @@ export class WrongMembers {
     return this.#reports.get(member)?.halt ?? null;
   }
 
-  /** Returns whether one of these members has halted, and has no room for further entries. */
+  /** Returns whether one of these members has halted, and cannot keep further entries. */
   isAnyTooFarBehind(members: readonly NodeId[]): boolean {
     return !this.isEmpty && members.some((id) => this.haltOf(id)?.isTooFarBehind === true);
   }

@@ -29,7 +29,7 @@ class IncomingSnapshot {
     return term === this.#header.term && snapshot.index === this.#header.snapshot.index;
   }
 
-  /** The sender may be paused or cut off, and so may not know that it no longer leads. */
+  /** Checked here, because a sender that is paused or cut off may not know that it no longer leads. */
   isObsolete(): boolean {
     return this.#replica.isStopped || this.#replica.raft.term > this.#header.term;
   }

@@ -13,7 +13,7 @@ export interface DueProposerHost extends Pick<GroupsHost, "options" | "state" | 
 }
 
 /**
- * Proposes the commands that leaders owe when time passes, such as expirations.
+ * Proposes the commands that become due as time passes, such as expirations.
  *
  * A few are proposed at each tick. A backlog is bulk work: a shard has one piece of it under way at
  * a time, and each piece waits for `inBackground`. So a command of a client waits

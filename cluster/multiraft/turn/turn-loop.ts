@@ -49,7 +49,7 @@ export class TurnLoop {
    */
   readonly #waitingForDisk = new Set<Replica>();
   /**
-   * Replicas with heavy commands for which no turn had room yet. The replica whose turn is next
+   * Replicas with heavy commands for which no turn had budget yet. The replica whose turn is next
    * comes first.
    */
   readonly #postponed = new Set<Replica>();
@@ -265,8 +265,7 @@ export class TurnLoop {
   }
 
   /**
-   * Puts the queued commands of the replicas into their logs, as far as this turn has room for
-   * heavy commands. Returns the last replica that has used room, or null.
+   * Puts the queued commands of the replicas into their logs, within this turn's budget for heavy commands. Returns the last replica that has used the budget, or null.
    */
   #propose(replicas: readonly Replica[]): Replica | null {
     const budget = this.#heavy.nextTurn(replicas);
@@ -286,8 +285,7 @@ export class TurnLoop {
   }
 
   /**
-   * Remembers which replicas still have queued commands, because this turn had no room for them.
-   * `served` is the last replica that has used room. It goes to the end of the line, so the heavy
+   * Remembers which replicas still have queued commands, because this turn had no budget for them. `served` is the last replica that has used the budget. It goes to the end of the line, so the heavy
    * commands of all replicas take turns.
    */
   #postpone(replicas: readonly Replica[], served: Replica | null): void {

@@ -24,20 +24,20 @@ import {
   takenAtMs,
 } from "./timeline.ts";
 
-/** The states of one cluster that descend from each other: a branch, with its gaps. */
+/** One line of descent of a cluster's states: the chains and backups of one branch. A cluster begins a new branch when it may have lost changes, as after a recovery. */
 export interface ClusterHistory {
-  /** The text that names it in `--cluster`. */
+  /** The value of `--cluster` that selects this history. */
   readonly name: string;
   readonly clusterId: string;
   readonly branch: number;
-  /** Both are oldest first. The backups are complete. */
+  /** Chains and backups are sorted oldest first. Only complete backups are listed. */
   readonly chains: readonly ScannedChain[];
   readonly backups: readonly BaseBackup[];
-  /** Backups above all segments of a cluster with several branches. They may be of any of them. */
+  /** Backups that are newer than the segments of all branches, so that their branch is unknown. */
   readonly unassignedBackups: readonly BaseBackup[];
 }
 
-/** All that a target has. */
+/** The backups and chains in a target, and the histories that they form. */
 export interface Archive {
   readonly target: Target;
   /** Includes the backups that have a problem. */
@@ -48,35 +48,32 @@ export interface Archive {
 
 /** Options of `scanArchive`. */
 export interface ArchiveScanOptions extends ChainScanOptions {
-  /** Only the chains of this cluster are read. It is the beginning of an id, or names a branch. */
+  /** Restricts the scan to the chains of one cluster: a prefix of its id, or the name of a branch. */
   readonly cluster?: string | undefined;
-  /** Receives each chain that the target refuses. Unless it throws, the survey lacks that chain. */
+  /** Called for each chain that the target refuses to read. Unless it throws, the chain is skipped. */
   readonly onRefused?: (chain: Chain, problem: BackupError) => void;
 }
 
-/** A command's knowledge of the history that it shall use. */
+/** The inputs from which a command chooses a history. */
 export interface HistoryChoice {
   /** The text of `--cluster`. */
   readonly given?: string | undefined;
   /** The cluster that the command writes into, and its branch if that is known. */
   readonly ownId?: string | undefined;
   readonly ownBranch?: number | undefined;
-  /** Whether that cluster is empty, and so wants the history of another one. */
+  /** Whether a whole cluster is restored. It is empty, so it needs the history of another cluster. */
   readonly isWhole: boolean;
 }
 
 /** Number of folders of a bucket that are read at the same time. */
 const bucketConcurrency = 32;
-/** A history has ended if it is silent for this number of intervals. */
+/** A history counts as ended when it has written nothing for this number of intervals. */
 const silentIntervals = 3;
 const defaultIntervalMs = 10_000;
-/** A whole restore raises the revision by more than this, unless it lands on the clock. */
+/** Restoring a whole cluster raises the revision by more than this, unless it jumps to the clock. */
 const restoreJump = 8 * recoveryJump;
 
-/**
- * Finds out which points a target can restore, and from which files. Every command, retention and
- * health rest on this. It needs no key, and reads the content of suspect segments only.
- */
+/** Finds out which points a target can restore, and from which files. Commands, retention and health checks all start here. It needs no key, and reads the data only of segments that were reported as damaged. */
 export async function scanArchive(
   target: Target,
   options: ArchiveScanOptions = {},
@@ -120,7 +117,7 @@ export async function scanArchive(
   return { target, backups, chains, histories: historiesOf(chains, bases) };
 }
 
-/** Returns whether a later chain with a base has taken the place of one that is refused. */
+/** Returns whether an unreadable chain is superseded by a later one that has a base backup. */
 async function hasEnded(
   chain: Chain,
   refusal: BackupError,
@@ -132,13 +129,13 @@ async function hasEnded(
     .filter(({ stretches }) => stretches.some(({ bases }) => bases.length > 0))
     .flatMap(({ head }) => (head ? branchOf(head) : []));
   const sign = branches.length > 0 ? await readSignOfLife(chain, options) : null;
-  // A chain of another branch may still grow, unless even its sign is old enough to be archived.
+  // A chain of another branch may still grow, unless its sign of life is old enough to be archived.
   return sign === null
     ? branches.some((branch) => branch === chain.number || isArchived(refusal))
     : branches.includes(branchOf(sign));
 }
 
-/** Works on several items at a time in a bucket. Calls to a dead mount would use up all threads. */
+/** Maps items concurrently for a bucket, but one at a time for a directory, because calls to a hung mount would occupy all threads. */
 export async function mapConcurrently<Item, Result>(
   target: Target,
   items: readonly Item[],
@@ -215,7 +212,7 @@ export function branchName(clusterId: string, branch: number): string {
   return `${shortId(clusterId)}-${branch}`;
 }
 
-/** Returns the branch of a chain. */
+/** Returns the number of the branch to which a segment belongs. */
 export function branchOf({ manifest }: Pick<ChainHead, "manifest">): number {
   return manifest.lineage?.branch ?? firstBranch;
 }
@@ -236,7 +233,7 @@ export function revisionOf(history: ClusterHistory): number {
   return Math.max(0, ...ends.map((end) => end?.manifest.revision ?? 0));
 }
 
-/** Returns the history from which one has branched off, and the last segment that both have. */
+/** Returns the history from which `history` has branched off, and their last common segment. */
 export function parentOf(
   { histories }: Archive,
   history: ClusterHistory,
@@ -251,10 +248,7 @@ export function parentOf(
   return parent && fork ? { history: parent, fork } : null;
 }
 
-/**
- * Returns whether a history has taken the place of another one: it is a later branch or has been
- * restored, and the other one has been silent ever since.
- */
+/** Returns whether `later` has replaced `earlier`. That requires that `later` is a newer branch of the same cluster or was restored from it, and that `earlier` has written nothing since. */
 export function succeeds(later: ClusterHistory, earlier: ClusterHistory): boolean {
   const restored = restoredRevisionIn(later);
   const distance = followsClock(restored) ? jumpMin / 2 : restoreJump;
@@ -273,7 +267,7 @@ export function succeeds(later: ClusterHistory, earlier: ClusterHistory): boolea
     return false;
   }
   if (headOf(later) === null || changesOf(later) === null) {
-    // It may have begun without a lineage. Then only times tell whether the other one had ended.
+    // `later` may have begun without a lineage. Then only timestamps show whether `earlier` had ended.
     const since = later.backups.find((it) => it.manifest.revision > revisionOf(earlier));
     return since !== undefined && timesOf(earlier).untilMs < takenAtMs(since.manifest);
   }
@@ -281,7 +275,7 @@ export function succeeds(later: ClusterHistory, earlier: ClusterHistory): boolea
   const spans = later.chains
     .filter(({ head }) => head?.manifest.lineage?.after.includes(headFingerprint(end)))
     .flatMap((chain) => chain.spans);
-  // A cluster may go on with backups alone.
+  // A cluster that writes no more segments is still alive if it takes backups.
   const isAlive = earlier.backups.some(
     ({ manifest }) =>
       manifest.revision >= end.manifest.revision && takenAtMs(manifest) > (spans[0]?.from_ms ?? 0),
@@ -290,7 +284,7 @@ export function succeeds(later: ClusterHistory, earlier: ClusterHistory): boolea
   return livedMs >= silentIntervals * intervalMs;
 }
 
-/** Outages raise revisions, too. So a revision stands for a restore only if no backup says more. */
+/** Returns the revision at which a history was restored. Outages raise revisions, too, so its highest revision is used only if no backup records the restore. */
 function restoredRevisionIn(history: ClusterHistory): number {
   const said = history.backups.flatMap(({ manifest }) => manifest.restored_revision ?? []);
   return said.length > 0 ? Math.max(...said) : revisionOf(history);
@@ -322,7 +316,7 @@ function timesOf(history: ClusterHistory): { readonly fromMs: number; readonly u
   return { fromMs: Math.min(...times), untilMs: Math.max(...times) };
 }
 
-/** Returns whether the text of `--cluster` fits a history. All fit if there is none. */
+/** Returns whether a value of `--cluster` matches a history. Without a value, all histories match. */
 export function isNamed({ clusterId, branch }: ClusterHistory, given = ""): boolean {
   return clusterId.startsWith(given) || branchName(clusterId, branch) === given;
 }
@@ -368,7 +362,7 @@ export function chooseHistory(archive: Archive, choice: HistoryChoice): ClusterH
   throw new ArchiveRefusal("absent", `${target.name} has no complete backup${whose}`);
 }
 
-/** Throws if the target has refused to show a backup that may be newer than all others. */
+/** Throws if a backup that may be the newest one cannot be read. */
 function checkBackupsReadable(archive: Archive, { given, ownId, isWhole }: HistoryChoice): void {
   const id = shortId(given ?? (isWhole ? "" : (ownId ?? "")));
   const unread = archive.backups.find(({ name, manifest, problem }) => {
@@ -381,7 +375,7 @@ function checkBackupsReadable(archive: Archive, { given, ownId, isWhole }: Histo
   }
 }
 
-/** Returns whether a backup that cannot be read is known to have no state that others lack. */
+/** Returns whether an unreadable backup is known to be superseded by a later backup or by segments. */
 function isOutdated({ backups, chains }: Archive, folder: string): boolean {
   const [, owner, number] = scheduledName.exec(folder) ?? [];
   const isLater = ({ name, problem }: ListedBackup): boolean => {
@@ -400,7 +394,7 @@ function unreadableButNeeded(what: string, problem: BackupError, isOpen: boolean
   return new BackupError("target", `${problem.message}\n${advice}`, problem.cause);
 }
 
-/** Throws if a further cluster may be meant, whose last chain has no readable segment. */
+/** Throws if the user may mean another cluster, whose last chain has no readable segment. */
 function checkClustersKnown(
   { chains, histories }: Archive,
   { given, ownId, isWhole }: HistoryChoice,
@@ -418,7 +412,7 @@ function checkClustersKnown(
   }
 }
 
-/** Returns the error that lists histories, and asks for one. */
+/** Returns the error that lists several histories and asks the user to choose one. */
 export function ambiguousHistory(
   why: string,
   histories: readonly ClusterHistory[],
@@ -428,7 +422,7 @@ export function ambiguousHistory(
   return new ArchiveRefusal("ambiguous", [ask, ...lines].join("\n"));
 }
 
-/** Returns the keys and the times of a history, for people. */
+/** Describes a history for users: its period, and its numbers of keys and changes. */
 export function describeHistory(history: ClusterHistory): string {
   const { fromMs, untilMs } = timesOf(history);
   const changes = changesOf(history);

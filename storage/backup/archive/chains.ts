@@ -11,7 +11,7 @@ import {
 import { BackupError, damaged, isRefusedFile } from "../targets/backup-error.ts";
 import type { Target } from "../targets/target.ts";
 
-/** The segments that follow each other without a gap. Each has a folder in that of the chain. */
+/** A sequence of segments, each of which continues the previous one. A chain is a folder in the target, with one subfolder for each segment. */
 export interface Chain {
   /** The name of its folder. */
   readonly name: string;
@@ -25,30 +25,27 @@ export interface Chain {
 /** The newest segment that a chain is known to have had. */
 export interface ChainHead {
   readonly number: number;
-  /** It has the newest lineage of the chain. */
+  /** Contains the newest lineage of the chain. */
   readonly manifest: Manifest;
   /** The last time at which the cluster is known to have had the state of this segment. */
   readonly untilMs: number;
-  /** Whether the target has refused the sign of life, which may have a later time. */
+  /** Whether the sign of life was unreadable, so that the true `untilMs` may be later. */
   readonly isSignRefused?: boolean;
 }
 
-/** Options of the functions that read a chain. A key that fits proves who wrote a sign of life. */
+/** Options for reading a chain. If one of `keys` fits, the sign of life is authenticated. */
 export interface ChainReadOptions {
   readonly keys?: readonly BackupKey[] | undefined;
   readonly signal?: AbortSignal | undefined;
 }
 
-/**
- * The sign of life of a chain: the manifest of its last segment, with a newer lineage. With the
- * dot, the last name in the folder is still that of the last segment.
- */
+/** The sign of life: a file that the writer keeps replacing while the cluster has no changes. It is the manifest of the last segment, with a newer lineage. The leading dot makes it sort before the folders of the segments. */
 export const signOfLifeFile = ".alive.json";
 
-/** A bucket repeats a failing request for long. Readers can do without the sign instead. */
+/** Readers can do without the sign of life, so they do not wait for the long retries of S3. */
 const signOfLifeTimeoutMs = 5000;
 
-/** Number of characters of a cluster's id that the names of folders have. */
+/** Number of characters of a cluster's id that appear in the names of folders. */
 export const shortIdLength = 12;
 
 /** Returns the name of the folder of a chain. */
@@ -56,7 +53,7 @@ export function chainName(clusterId: string, number: number): string {
   return `changes-${clusterId.slice(0, shortIdLength)}-${number}`;
 }
 
-/** Returns the chain in a folder of a target, or null if no chain has such a name. */
+/** Parses the name of a folder in `parent`. Returns null if it is not the name of a chain. */
 export function chainIn(parent: Target, name: string): Chain | null {
   const [, cluster, number] = /^changes-([\w-]{1,12})-([1-9]\d{0,8})$/.exec(name) ?? [];
   return cluster === undefined
@@ -64,36 +61,33 @@ export function chainIn(parent: Target, name: string): Chain | null {
     : { name, target: parent.below(name), cluster, number: Number(number) };
 }
 
-/** Returns the chains in a target, those of each cluster in their order. */
+/** Lists the chains of all clusters in a target, sorted by number. */
 export async function listChains(parent: Target, signal?: AbortSignal): Promise<Chain[]> {
   const folders = (await parent.list(signal))?.folders ?? [];
   return folders.flatMap((name) => chainIn(parent, name) ?? []).sort((a, b) => a.number - b.number);
 }
 
-/** Returns the numbers of the next folders of a chain, in order, and whether more follow. */
+/** Lists one page of the segment numbers above `after`, ascending. `isCut` says that more follow. */
 export async function listSegmentPage(
   chain: Chain,
   after: number,
   signal?: AbortSignal,
 ): Promise<{ readonly numbers: readonly number[]; readonly isCut: boolean }> {
-  // A bucket compares the paths of files, and the digit follows the slash after a folder.
+  // S3 compares whole paths, and "0" sorts after "/". So this skips all files of that segment.
   const listing = await chain.target.list(signal, `${folderOf(after)}0`);
   const all = (listing?.folders ?? []).filter((name) => /^\d{9}$/.test(name)).map(Number);
   const numbers = all.filter((number) => number > after).sort((a, b) => a - b);
   return { numbers, isCut: listing?.isCut === true && numbers.length > 0 };
 }
 
-/**
- * Returns the first folder from `low` to `high` that has files, or else `high + 1`. A bucket with
- * versions may go on listing the folders of expired segments, so this looks into only a few.
- */
+/** Returns the first segment from `low` to `high` whose folder has files, or `high + 1`. It uses a binary search, because a versioned bucket may still list the empty folders of many expired segments. */
 export async function firstNonEmptyFolder(
   chain: Chain,
   low: number,
   high: number,
   signal?: AbortSignal,
 ): Promise<number> {
-  // Some servers list a folder as a file without a name in itself.
+  // Some servers list an empty folder as containing one file with an empty name.
   const isFilled = async (number: number): Promise<boolean> =>
     (await segmentTarget(chain, number).list(signal))?.files.some((name) => name !== "") === true;
   if (low > high || (await isFilled(low))) {
@@ -104,7 +98,7 @@ export async function firstNonEmptyFolder(
     const middle = Math.floor((empty + filled) / 2);
     [empty, filled] = (await isFilled(middle)) ? [empty, middle] : [middle, filled];
   }
-  // The search may have found the end of a hole, which segments precede.
+  // The search may have found the end of a hole, so look for segments before it.
   for (let back = 1; empty - back > low; back += back < 4 ? 1 : back) {
     if (await isFilled(empty - back)) {
       return firstNonEmptyFolder(chain, low, empty - back, signal);
@@ -113,7 +107,7 @@ export async function firstNonEmptyFolder(
   return filled;
 }
 
-/** Returns the last folders of a chain. It searches from `hint` on, and does not list all. */
+/** Returns the highest segment numbers of a chain. Searches from `hint` instead of listing all. */
 async function lastPage(chain: Chain, hint: number, signal?: AbortSignal): Promise<number[]> {
   let [found, low, high] = [new Array<number>(), 0, Infinity];
   for (let after = hint; ;) {
@@ -128,7 +122,7 @@ async function lastPage(chain: Chain, hint: number, signal?: AbortSignal): Promi
   }
 }
 
-/** Returns the head of a chain, or null. `hint` is a segment that it is known to have had. */
+/** Returns the newest segment of a chain, or null. `hint` is a segment that is known to have existed. */
 export async function readHead(
   chain: Chain,
   options: ChainReadOptions,
@@ -221,12 +215,12 @@ function folderOf(number: number): string {
   return String(number).padStart(9, "0");
 }
 
-/** Returns the id that a segment must have in this place. */
+/** Returns the `backup_id` that the manifest of a segment must contain. */
 export function segmentId(chain: string, number: number): string {
   return `${chain}/${number}`;
 }
 
-/** Reads the manifest of a segment without a key. Resolves to the error if that is no good. */
+/** Reads the manifest of a segment, without a key. Resolves to the error if the manifest is missing or invalid, and rejects if the target fails. */
 export async function segmentManifest(
   chain: Chain,
   number: number,
@@ -244,7 +238,7 @@ export async function segmentManifest(
   }
 }
 
-/** Throws unless the manifest is that of the segment in this place. */
+/** Throws unless the manifest belongs to the segment `number` of this chain. */
 export function checkSegmentId(chain: Chain, number: number, manifest: Manifest): Manifest {
   const { backup_id: id, version } = manifest;
   if (version !== segmentVersion || id !== segmentId(chain.name, number)) {
@@ -253,7 +247,7 @@ export function checkSegmentId(chain: Chain, number: number, manifest: Manifest)
   return manifest;
 }
 
-/** Makes the error of a missing folder name its segment. */
+/** Rewords a `missing` error so that it names the segment. Returns other errors unchanged. */
 export function withSegmentName(chain: Chain, number: number, error: BackupError): BackupError {
   const { name } = segmentTarget(chain, number);
   return error.code === "missing"

@@ -14,10 +14,7 @@ import {
   takenAtMs,
 } from "./timeline.ts";
 
-/**
- * The backups in a target. A second one is suggested if it has more than twice as many keys as the
- * newest, because clients may have written a few keys into a cluster that had lost all.
- */
+/** The backups in a target, and those that are suggested for a restore: the newest one with keys, and an older one if it has more than twice as many. Clients may have written a few keys into a cluster that had lost all. */
 export type Inventory = Omit<Static<typeof storedBackupsSchema>, "target">;
 
 /** One backup in a target. */
@@ -57,7 +54,7 @@ export async function takeInventory(parent: Target, signal?: AbortSignal): Promi
   return { backups, suggested: suggestedOf(inHistoryOrder(archive, backups)), ...continuous };
 }
 
-/** Returns the periods of a history from their first bases on. */
+/** Returns the periods that a history can restore. Each begins at its first base backup. */
 export function restorablePeriods({ chains }: ClusterHistory): ChainPeriod[] {
   return chains.flatMap((scanned) =>
     periodsOf(scanned).flatMap(({ stretch, span }) => {
@@ -66,7 +63,7 @@ export function restorablePeriods({ chains }: ClusterHistory): ChainPeriod[] {
       if (base === undefined || span.last < (named?.segment ?? 0)) {
         return [];
       }
-      // The time of a base counts only as far as the clock of the segments confirms it.
+      // The timestamp of a base is trusted only as far as the timestamps of the segments confirm it.
       const isWithin = span.first < (named?.segment ?? Infinity);
       const { start } = stretch;
       const isTooEarly = base.revision > start.revision && takenAtMs(base) < takenAtMs(start);
@@ -78,7 +75,7 @@ export function restorablePeriods({ chains }: ClusterHistory): ChainPeriod[] {
   );
 }
 
-/** Puts the scheduled backups of each history into its order, whatever their times say. */
+/** Reorders the scheduled backups of each history by descent, because timestamps may be wrong. */
 function inHistoryOrder({ histories }: Archive, items: readonly InventoryItem[]): InventoryItem[] {
   const byTarget = new Map(items.map((item) => [item.target, item]));
   const queues = new Map<string, string[]>();
@@ -106,7 +103,7 @@ function itemOf({ target, manifest, problem }: ListedBackup): InventoryItem {
   };
 }
 
-/** Without a manifest, only the name of a scheduled backup tells its time. */
+/** Returns the time of a backup: from its manifest, or else from the name of a scheduled backup. */
 function timeOf({ taken_at: takenAt, target }: InventoryItem): number {
   return takenAt === null ? (timeInName(basename(target)) ?? 0) : Date.parse(takenAt);
 }

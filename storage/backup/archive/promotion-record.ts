@@ -22,9 +22,9 @@ export interface BranchSignOfLife extends SignOfLife {
   readonly branch: number;
 }
 
-/** Tells a source that its standby was promoted. The properties have their names in the file. */
+/** The file by which a promoted standby informs its source cluster. Properties are named as in JSON. */
 export interface PromotionRecord {
-  /** The run of the promotion. A source decides only once about each. */
+  /** Identifies the promotion. A source cluster decides only once about each. */
   readonly id: string;
   readonly successor_id: string;
   /** The time from the promotion to this record. It is 0 if the command has written it. */
@@ -34,24 +34,24 @@ export interface PromotionRecord {
   /** The state with which the standby has opened, and its revision. */
   readonly state: SignOfLife;
   readonly revision: number;
-  /** The last signs when this record was written: in the standby's branch, and in the others. */
+  /** The source's last signs of life at the time of writing: in the standby's branch, and in others. */
   readonly seen: BranchSignOfLife;
   readonly others: readonly BranchSignOfLife[];
 }
 
-/** The facts of a promotion that need no look at the target. */
+/** The parts of a `PromotionRecord` that are known without reading the target. */
 export interface PromotionFacts extends Omit<
   PromotionRecord,
   "state" | "revision" | "seen" | "others"
 > {
-  /** The place of the standby; see `StandbyProgress`. The revision 0 is unknown. */
+  /** The position of the standby; see `StandbyProgress`. The revision is 0 if it is unknown. */
   readonly chain: string;
   readonly applied: number;
   readonly revision: number;
   readonly pointMs: number;
 }
 
-/** The newest sign of life in a chain, with the facts of its segment. */
+/** The newest sign of life in a chain, with the revision and the feature level of its segment. */
 export interface LastSignOfLife extends BranchSignOfLife {
   readonly revision: number;
   readonly featureLevel: number;
@@ -59,15 +59,12 @@ export interface LastSignOfLife extends BranchSignOfLife {
 
 const formatName = "flotilla-promotion";
 const bytesMax = 4096;
-/** Each look reads all files of a cluster. */
+/** Maximum number of promotion files of one cluster. Every check reads all of them. */
 const filesMax = 100;
-/** A record has room for the signs of this many further branches. */
+/** Maximum number of other branches in a record. */
 const othersMax = 16;
 
-/**
- * Returns the name of a file at the top of the target. Each promotion replaces the first one. Only
- * a target that refuses this gets further ones, of which the last counts.
- */
+/** Returns the name of a promotion file, which is in the root of the target. A promotion overwrites file 0. If the target forbids that, it writes the next free index, and readers use the last file. */
 export function promotionFile(clusterId: string, index = 0): string {
   const suffix = index === 0 ? "" : `.${index}`;
   return `promotion-${clusterId.slice(0, shortIdLength)}${suffix}.json`;
@@ -106,10 +103,7 @@ function signOf({ branch, chain, number, at_ms }: BranchSignOfLife): BranchSignO
   return { branch, chain, number, at_ms };
 }
 
-/**
- * Stores the record of a promotion, with the source's last signs of life. Resolves to that of the
- * standby's branch, or stores nothing and resolves to null if the source has no chain there.
- */
+/** Stores the record of a promotion, with the source's last signs of life. Resolves to the sign of life in the standby's branch. Stores nothing and resolves to null if the target has no chain of the source. */
 export async function writePromotion(
   target: Target,
   { chain, applied, revision, pointMs, ...facts }: PromotionFacts,
@@ -200,10 +194,7 @@ async function readFile(target: Target, file: string, signal: AbortSignal): Prom
   return Buffer.concat(chunks);
 }
 
-/**
- * Resolves to the record about a cluster, or to null. With a key, only one that this key has signed
- * `isProven`. Throws a `BackupError` if the file is damaged.
- */
+/** Reads the promotion record for a source cluster, or null. `isProven` is false if `key` is given and has not signed the record. Throws a `BackupError` if the file is damaged. */
 export async function readPromotion(
   target: Target,
   clusterId: string,
@@ -245,12 +236,12 @@ function isRecord(body: Json): body is Json & PromotionRecord {
   const isName = (value: unknown) => typeof value === "string" && /^[!-~]{1,128}$/.test(value);
   const hasCounts = (json: Json, names: readonly string[]) =>
     names.every((name) => Number.isSafeInteger(json[name]) && Number(json[name]) >= 0);
-  const ofSighting = ["chain", "number", "at_ms"];
-  const isSign = (value: unknown) => hasCounts(Object(value) as Json, ["branch", ...ofSighting]);
+  const positionFields = ["chain", "number", "at_ms"];
+  const isSign = (value: unknown) => hasCounts(Object(value) as Json, ["branch", ...positionFields]);
   return (
     [body["id"], body["successor_id"]].every(isName) &&
     hasCounts(body, ["late_ms", "closing", "revision"]) &&
-    hasCounts(Object(body["state"]) as Json, ofSighting) &&
+    hasCounts(Object(body["state"]) as Json, positionFields) &&
     isSign(body["seen"]) &&
     Array.isArray(body["others"]) &&
     body["others"].every(isSign)

@@ -13,15 +13,15 @@ import {
   segmentTarget,
 } from "./chains.ts";
 
-/** A complete backup. */
+/** A complete backup, to which segments can be applied. */
 export type BaseBackup = ListedBackup & { readonly manifest: Manifest };
 
-/** Segments of a chain that follow each other, and the backups that they continue. */
+/** A range of a chain in which no segment is missing, and the backups that it continues. */
 export interface Stretch {
   readonly chain: Chain;
   readonly first: number;
   readonly last: number;
-  /** The manifests of these two. */
+  /** The manifests of the segments `first` and `last`. */
   readonly start: Manifest;
   readonly end: Manifest;
   /** Oldest first. Any state from the first of them to the last segment can be restored. */
@@ -35,13 +35,13 @@ export interface ScannedChain {
   readonly head: ChainHead | null;
   readonly spans: readonly ClockSpan[];
   readonly stretches: readonly Stretch[];
-  /** Why segments are missing or unreadable, by their numbers. A hole has only its first. */
+  /** Why segments are missing or unreadable, by number. A hole is listed under its first segment. */
   readonly problems: ReadonlyMap<number, string>;
-  /** The target has refused old segments. They may be intact, but no stretch has them. */
+  /** Present if the target refuses to read old segments. They may be intact, but are in no stretch. */
   readonly refusal?: BackupError;
 }
 
-/** The part of a stretch that lies in one span. */
+/** The part of a stretch that lies in one `ClockSpan`. */
 export interface ChainPeriod {
   readonly stretch: Stretch;
   readonly span: ClockSpan;
@@ -49,7 +49,7 @@ export interface ChainPeriod {
 
 /** Options of `scanChain`. */
 export interface ChainScanOptions extends ChainReadOptions {
-  /** A further segment after which the folders are listed. */
+  /** Also lists the page of folders after this segment, to find holes there. */
   readonly listsAfter?: number;
   /** Segments of any chain whose content a reader has found damaged. */
   readonly damaged?: readonly { readonly chain: string; readonly number: number }[];
@@ -61,7 +61,7 @@ type NumberRange = readonly [first: number, last: number];
 const listedMax = 10_000;
 const pageSize = 1000;
 
-/** The name of a scheduled backup. It has the beginning of its cluster's id, and its number. */
+/** Matches the name of a scheduled backup. Captures the short id of its cluster, and its number. */
 export const scheduledName = /^\d{8}T\d{6}Z-(.+)-(\d+)$/;
 
 /** Returns the moment that a backup or a segment shows. */
@@ -70,8 +70,7 @@ export function takenAtMs({ taken_at: takenAt }: Manifest): number {
 }
 
 /**
- * Finds the stretches of a chain with a number of requests that does not grow with its length. Of a
- * long chain in a bucket, it knows the holes near both ends, and those that its writer has found.
+ * Finds the stretches of a chain. The number of requests does not grow with the chain's length. So in a long chain in a bucket, it finds only the holes near both ends and those that the writer has reported.
  *
  * @param backups oldest first
  */
@@ -95,13 +94,13 @@ export async function scanChain(
     if (problem?.code === "target") {
       throw problem;
     }
-    // The segment after the head may be on its way.
+    // The segment after the head may still be being written.
     if (problem && (problem.code !== "missing" || number <= (head?.number ?? 0))) {
       problems.set(number, problem.message);
     }
     return problem ? null : (found as Manifest);
   };
-  // The newest point needs the head, so only earlier segments can be passed over.
+  // The newest point needs the head, so only earlier segments may be skipped if they are refused.
   const readUnlessRefused = (number: number, check?: "sizes" | "bytes") =>
     read(number, check).catch((error: unknown) => {
       if (number >= (head?.number ?? 0)) {
@@ -143,13 +142,13 @@ export async function scanChain(
   return { chain, head, spans, stretches, problems, ...(refusal && { refusal }) };
 }
 
-/** Returns the segment after those that the target refuses, as a lifecycle rule makes it do. */
+/** Returns the first segment after a range of refused ones, such as those that S3 has archived. */
 async function firstNotRefused(
   chain: Chain,
   [low, high]: NumberRange,
   signal?: AbortSignal,
 ): Promise<number> {
-  // Growing steps keep the search near the refused segments, away from single ones further on.
+  // The step doubles, so that the search ends near this range, and not at a refused segment later.
   for (let step = 1; low < high; step *= 2) {
     const number = Math.min(low + step - 1, Math.floor((low + high) / 2));
     const isShown = await segmentManifest(chain, number, signal).then(
@@ -161,7 +160,7 @@ async function firstNotRefused(
   return low;
 }
 
-/** Returns the folders from the first filled one to `last`. Unlisted ones count as present. */
+/** Returns the ranges of segments that exist, up to `last`. Unlisted pages count as complete. */
 async function listRuns(
   chain: Chain,
   last: number,
@@ -193,7 +192,7 @@ async function listRuns(
   return runs;
 }
 
-/** Returns the runs without the numbers from `low` to `high`. */
+/** Removes the numbers from `low` to `high` from a list of ranges. */
 function without(runs: readonly NumberRange[], low: number, high: number): NumberRange[] {
   return runs
     .flatMap(([first, last]): NumberRange[] => [
@@ -203,10 +202,7 @@ function without(runs: readonly NumberRange[], low: number, high: number): Numbe
     .filter(([first, last]) => first <= last);
 }
 
-/**
- * Returns the backups that lie within some segments. Two branches can use the same revisions, so a
- * chain with a lineage has only those that it names.
- */
+/** Returns the backups that the segments from `start` to `end` continue. Two branches can use the same revisions, so a chain with a lineage accepts only the backups that it names. */
 function basesOf(
   backups: readonly BaseBackup[],
   head: ChainHead | null,
@@ -218,7 +214,7 @@ function basesOf(
   if (named !== undefined) {
     return within.filter(({ manifest }) => named.some(({ id }) => id === manifest.backup_id));
   }
-  // A backup with a later time than the end has had a wrong clock, or is that of a copy.
+  // A backup that is dated after the last segment had a wrong clock, or comes from a copied cluster.
   const credible = within.filter(({ manifest }) => takenAtMs(manifest) <= takenAtMs(end));
   return credible.length > 0 ? credible : within;
 }
@@ -234,7 +230,7 @@ function continues(base: Manifest, start: Manifest, end: Manifest): boolean {
   );
 }
 
-/** Returns why no base reaches a chain, if that is the loss of its oldest segments. */
+/** Returns a message if a chain has no usable base because its oldest segments are missing. */
 export function explainMissingStart(
   { chain, head, stretches, refusal }: ScannedChain,
   backups: readonly ListedBackup[],
@@ -263,7 +259,7 @@ export function scheduledNumber({ name }: BaseBackup): number {
   return Number(scheduledName.exec(name)?.[2]);
 }
 
-/** Sorts the backups of one history, oldest first. Times decide only if nothing else does. */
+/** Orders the backups of one history, oldest first: by revision, by number, and only then by time. */
 export function compareBackups(a: BaseBackup, b: BaseBackup): number {
   return (
     a.manifest.revision - b.manifest.revision ||
@@ -282,7 +278,7 @@ function spansOf(head: ChainHead | null, oldest: Stretch | undefined): readonly 
     .map((span) => (span.kind === "unwatched" ? { ...span, ...start } : span));
 }
 
-/** Returns the span of all segments up to one that has no lineage. */
+/** Returns the span that stands for all segments up to this one, if they have no lineage. */
 export function unwatchedSpan({
   number,
   manifest,
@@ -305,7 +301,7 @@ export function periodsOf({ spans, stretches }: ScannedChain): ChainPeriod[] {
   );
 }
 
-/** Returns the first readable segment that passes a test, which all later ones pass, too. */
+/** Finds the first readable segment for which `passes` is true, by binary search. `passes` must then also be true for all later segments. */
 export async function searchSegments(
   chain: Chain,
   [low, high]: NumberRange,
@@ -343,6 +339,6 @@ export async function firstSegmentAfter(
 ): Promise<number> {
   const found = await searchSegments(chain, [first, last], (it) => it.revision > revision, signal);
   const number = found?.number ?? last;
-  // If this one begins too late, the base needs an unreadable one before it.
+  // If this segment begins after the base, the base also needs the unreadable one before it.
   return (found?.manifest.lowest_revision ?? 0) > revision ? number - 1 : number;
 }

@@ -17,7 +17,7 @@ import { checkFiles, deleteBackup } from "../files/catalog.ts";
 import { provenLengthMs } from "../files/lineage.ts";
 import { type BackupError, isArchived, refusedFileOrThrow } from "../targets/backup-error.ts";
 
-/** The history whose segments expire, and the time for which its points stay. */
+/** The history whose segments expire, and for how long its points must stay restorable. */
 export interface SegmentExpiryOptions {
   readonly clusterId: string;
   readonly branch: number;
@@ -27,7 +27,7 @@ export interface SegmentExpiryOptions {
 
 /** The names of backups that retention must not delete. */
 export interface KeptBackups {
-  /** The bases that the remaining segments need: the first of each day, so that they go by day. */
+  /** The bases that the remaining segments need. One is kept per day, so segments expire daily. */
   readonly needed: readonly string[];
   /** The backups of branches that may still run. */
   readonly foreign: readonly string[];
@@ -40,19 +40,16 @@ interface ExpiryHooks {
   readonly onProgress: () => void;
 }
 
-/** One run of retention. */
+/** The state of one call of `expireSegments`. */
 interface ExpiryRun extends ExpiryHooks {
   /** The first deletion that the target has refused, if any. */
   readonly refusals: BackupError[];
 }
 
-/** After so many refusals in a row, the younger segments of a chain are probably locked, too. */
+/** Deleting stops after this many refusals in a row, because newer segments are probably locked, too. */
 const refusalsMax = 100;
 
-/**
- * Deletes the segments of a history, and of the branches that it has succeeded, which only old
- * points need. The age of a point is the length of the spans after it, so no clock can raise it.
- */
+/** Deletes the segments that only points older than `keepMs` need, in a history and in the branches that it has replaced. The age of a point is the total length of the clock spans after it, so a jump of the clock cannot expire it early. */
 export async function expireSegments(
   { histories, backups }: Archive,
   options: SegmentExpiryOptions,
@@ -63,7 +60,7 @@ export async function expireSegments(
   const own = branches.find(({ branch }) => branch === options.branch);
   const line = branches.filter((it) => own !== undefined && (it === own || succeeds(own, it)));
   const chains = line.flatMap((it) => it.chains).sort((a, b) => b.chain.number - a.chain.number);
-  // A base that the target has not shown must not count as one that no segment needs.
+  // An unreadable backup is kept, because segments may need it.
   const needed = backups.filter(({ problem }) => problem?.code === "target");
   const foreign = branches.filter((it) => !line.includes(it) && it.chains.length > 0);
   const hidden = foreign.flatMap((it) => it.chains).filter((it) => it.refusal && !it.head);
@@ -89,7 +86,7 @@ export async function expireSegments(
       hidden.push(scanned);
     }
   }
-  // Segments that the target has not shown may need any backup before the next ones that it has.
+  // Unreadable segments may need any backup that is older than the next readable segment.
   for (const { chain } of hidden) {
     const later = branches
       .flatMap((it) => it.chains)
@@ -109,7 +106,7 @@ function foldersOf({ head, stretches }: ScannedChain): string[] {
   return [...named, ...stretches.flatMap(({ bases }) => bases.map(({ name }) => name))];
 }
 
-/** Deletes what precedes the last intact base before a time in a span. Returns that base. */
+/** Finds the last intact base before `atMs`, deletes the segments that it does not need, and returns it. */
 async function expireBefore(
   { chain, stretches }: ScannedChain,
   [first, last]: readonly [number, number],
@@ -133,7 +130,7 @@ async function expireBefore(
   return null;
 }
 
-/** Returns the first intact base of each day. It takes over the moments of the others. */
+/** Returns the first intact base of each day. With the segments, it covers the other bases of that day. */
 async function basesToKeep(
   { stretches }: ScannedChain,
   oldest: BaseBackup | null,
@@ -155,13 +152,13 @@ async function basesToKeep(
   return kept;
 }
 
-/** An archived base counts as intact. All older ones are archived, too, so nothing would expire. */
+/** Verifies a base. An archived one counts as intact, because otherwise nothing would ever expire. */
 async function isIntact({ target, manifest }: BaseBackup, work: ExpiryHooks): Promise<boolean> {
   const problem = await checkFiles(target, manifest, "bytes", work.signal, work.onProgress);
   return problem === null || isArchived(problem);
 }
 
-/** Deletes the segments below a number, the oldest first. It passes over those that are refused. */
+/** Deletes the segments below a number, oldest first. Skips those that the target refuses to delete. */
 async function deleteSegments(chain: Chain, below: number, work: ExpiryRun): Promise<void> {
   let refusalsInRow = 0;
   const recordRefusal = (error: unknown): void => {

@@ -9,15 +9,11 @@ import type { RestorePoint } from "./points.ts";
 /** Receives the progress of `foldPoint`. */
 export interface FoldHooks {
   readonly onSegment?: () => void;
-  /** Receives the reason why a base is passed over. */
+  /** Called with the reason when a base is skipped. */
   readonly onUnusable?: (problem: BackupError) => void;
 }
 
-/**
- * Passes the backup of a point with a chain to `consume`, as blocks of encoded records. If the base
- * turns out to be unusable, it calls `consume` again with the next one, so `consume` must change
- * nothing that lasts before its stream has ended.
- */
+/** Passes the backup of a point to `consume`, as blocks of encoded records. If the base turns out to be unusable, `consume` is called again with the next base. So it must make no lasting change before its stream has ended. */
 export async function foldPoint<T>(
   point: RestorePoint,
   keys: readonly BackupKey[],
@@ -49,7 +45,7 @@ export async function foldPoint<T>(
   throw problems[0] ?? new Error("a point has a base");
 }
 
-/** Opens a base. `onProblem` receives each failure of its own files, but no outage. */
+/** Opens a base. `onProblem` is called for errors in its files, but not for an outage of the target. */
 async function openBase(
   { target }: BaseBackup,
   keys: readonly BackupKey[],

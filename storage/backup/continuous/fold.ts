@@ -23,10 +23,10 @@ import {
 import type { SegmentRange } from "./open-segment.ts";
 import { batchesOf } from "./read-segments.ts";
 
-/** The state that a fold shall give. */
+/** The input of `foldBackup`: a base backup, the segments after it, and the moment to restore. */
 export interface FoldRequest extends Omit<FoldOptions, "baseRevision"> {
   readonly base: Backup;
-  /** They begin with the first one that the base needs, and end with that of the moment. */
+  /** From the first segment that the base needs to the one that contains the moment. */
   readonly segments: SegmentRange;
   /** The highest revision that the cluster is known to have reached, even after the moment. */
   readonly revision: number;
@@ -34,7 +34,7 @@ export interface FoldRequest extends Omit<FoldOptions, "baseRevision"> {
   readonly needed?: readonly string[] | undefined;
 }
 
-/** A namespace at the moment, and its sources. */
+/** A namespace that exists at the moment. Its keys come from the base, from changes, or from both. */
 interface FoldedNamespace {
   readonly head: NamespaceHead;
   readonly shard: number;
@@ -42,10 +42,7 @@ interface FoldedNamespace {
   readonly isOfBase: boolean;
 }
 
-/**
- * Yields an ordinary backup of a moment, as blocks of encoded records. For each key, its last
- * change up to the moment wins, so it does no harm that the first segment overlaps the base.
- */
+/** Merges a base and segments into an ordinary backup of one moment, and yields it as blocks of encoded records. For each key, the last change up to the moment wins, so the first segment may overlap the base. */
 export async function* foldBackup(request: FoldRequest): AsyncGenerator<Uint8Array> {
   const { base, segments } = request;
   const options = { ...request, baseRevision: base.manifest.revision };
@@ -112,7 +109,7 @@ class Fold {
     }
   }
 
-  /** Reads the base once for what must be known before its keys. */
+  /** Reads the base a first time, for the records that precede its keys: users, groups and namespaces. */
   async #scanBase(): Promise<void> {
     const { groups, whole, later, created, keys } = this.#changes;
     const listed = this.#isAfterBase ? (whole?.state.namespaces ?? []) : [];
@@ -153,10 +150,7 @@ class Fold {
     }
   }
 
-  /**
-   * Throws if the segment of the moment has seen the end of a namespace that the caller uses. It
-   * has neither the last changes of that namespace, nor the time of its deletion.
-   */
+  /** Throws if a namespace that the caller needs was deleted during the segment that contains the moment. That segment has neither the last changes of the namespace nor the time of its deletion. */
   async #refuseDeleted(): Promise<void> {
     const { atMs, cut, needed, segments } = this.#request;
     if (cut?.isInside !== true || atMs <= cut.sinceMs) {
@@ -179,7 +173,7 @@ class Fold {
     );
   }
 
-  /** Whether a whole segment is later than the base, and so knows better what exists. */
+  /** Whether a fully applied segment is newer than the base, so that its list of namespaces counts. */
   get #isAfterBase(): boolean {
     return (this.#changes.whole?.manifest.revision ?? 0) > this.#request.base.manifest.revision;
   }
@@ -193,7 +187,7 @@ class Fold {
       return undefined;
     }
     const all = listed && keys.get(listed.shard);
-    // Changes that end before the base would turn only some of its keys back.
+    // Changes that are all older than the base are ignored: they would revert only some of its keys.
     const changes = all && all.revision > ofBase.revision ? all : undefined;
     const settings = this.#isAfterBase && listed ? listed : ofBase;
     const head = namespaceHeadOf(settings, changes?.revision ?? ofBase.revision);
@@ -232,7 +226,7 @@ class Fold {
     }
   }
 
-  /** Returns a record of the base as it is at the moment, or nothing if the fold has another. */
+  /** Returns a record of the base with its times aged to the moment, or nothing if a change replaces it. */
   #unlessChanged(record: BackupRecord, section: FoldedNamespace | "native"): BackupRecord[] {
     const changes = section === "native" ? this.#changes.keys.get(0) : section.changes;
     if (record.type === "answer") {

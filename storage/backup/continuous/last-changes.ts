@@ -31,9 +31,9 @@ import {
   type SegmentOutline,
 } from "./read-segments.ts";
 
-/** Stands for the kept answers where changes are sorted by the shard of their namespace. */
+/** The key in `LastChanges.keys` for the changes of kept answers. No shard has this id. */
 export const answersSection = -1;
-/** Age of the oldest answers that count. It allows for clocks that differ by a minute. */
+/** Maximum age of the kept answers that are restored. It allows for a minute of clock skew. */
 const answerAgeMsMax = stateLimits.answersKeptMs + 60_000;
 
 /** The changes of the native keys, of the kept answers, or of one namespace. */
@@ -47,21 +47,18 @@ export interface ChangedKeys {
   count: number;
 }
 
-/** The state of a TTL group after its last change. Revision 0: only its keys have named it. */
+/** A TTL group after its last change. The revision is 0 if the group is known only from its keys. */
 interface GroupState {
   readonly name: Uint8Array;
   readonly revision: number;
   readonly time: RestoredTime | null;
 }
 
-/** Places a moment that is not the end of a segment. */
+/** Locates a moment that is not exactly the end of a segment. */
 export interface MomentCut {
-  /**
-   * The time of the last segment before the moment, or null if the clock has jumped since. The
-   * shards were asked then, so that segment may have later changes.
-   */
+  /** The time of the last segment before the moment, or null if the clock has jumped since. The shards were polled after that time, so the segment may contain slightly later changes. */
   readonly lateMs: number | null;
-  /** Whether the moment lies in a further segment, whose changes were made between these times. */
+  /** Whether the moment lies inside the next segment, which covers `sinceMs` to `untilMs`. */
   readonly isInside: boolean;
   readonly sinceMs: number;
   readonly untilMs: number;
@@ -69,26 +66,26 @@ export interface MomentCut {
   readonly hasDeletion?: boolean;
 }
 
-/** The moment up to which changes count, and the revision of a base that has the earlier ones. */
+/** The moment up to which changes are applied, and the revision of the base. */
 export interface FoldOptions {
   readonly atMs: number;
   readonly baseRevision: number;
-  /** Without it, all segments count. `atMs` then only ages times to live. */
+  /** Without it, all segments are applied in full, and `atMs` is used only to age times to live. */
   readonly cut?: MomentCut | null;
-  /** Times to live age only from here on, because the clock may have jumped before. */
+  /** Times to live are aged only from this time on, because the clock may have jumped before it. */
   readonly steadyMs?: number;
   readonly isWhole?: true;
   readonly onSegment?: (() => void) | undefined;
 }
 
-/** Finds the last change of each key in some segments, and reads the segments again for them. */
+/** Finds the last change of each key in a range of segments, in two passes. `find` records only where each such change is. `lastOf` reads the segments again and yields the changes. */
 export class LastChanges {
-  /** By the shard of their namespace; see `ChangeRecord` and `answersSection`. */
+  /** The changed keys, by `ChangeRecord.namespace`; see also `answersSection`. */
   readonly keys = new Map<number, ChangedKeys>();
   readonly groups = new Map<string, GroupState>();
   /** The shards of the namespaces that were created after the base. */
   readonly created = new Set<number>();
-  /** The last segment that counts as a whole. */
+  /** The last segment that is applied in full. */
   whole: SegmentOutline | null = null;
   /** The namespaces at the end of the segment in which the moment lies. */
   later: readonly SegmentNamespace[] = [];
@@ -103,7 +100,7 @@ export class LastChanges {
     this.#options = options;
   }
 
-  /** Reads and checks them. Throws an `ArchiveRefusal` if a wrong clock hides the moment. */
+  /** Reads and checks the segments. Throws an `ArchiveRefusal` if a wrong clock makes the moment ambiguous. */
   static async find(segments: SegmentRange, options: FoldOptions): Promise<LastChanges> {
     const found = new LastChanges(segments, options, (await segments.open(segments.last)).manifest);
     const bounds = options.cut ? await found.#boundsOf(options.cut) : null;
@@ -148,10 +145,7 @@ export class LastChanges {
     [this.whole, this.later] = isWhole ? [outline, []] : [this.whole, namespaces];
   }
 
-  /**
-   * Returns the highest revisions that were made up to the moment. All changes up to them count,
-   * whatever their own times say, so the state is never torn. An impossible time is ignored.
-   */
+  /** Returns for each namespace the highest revision that was written by the moment. All changes up to it are applied, whatever their timestamps, so the state is consistent. Implausible timestamps are ignored. */
   async #boundsOf({ lateMs, isInside, sinceMs, untilMs }: MomentCut): Promise<Map<number, number>> {
     const { atMs, baseRevision } = this.#options;
     const { first, last } = this.#segments;
@@ -173,7 +167,7 @@ export class LastChanges {
           return;
         }
         const { namespace, change, atMs: madeMs } = record;
-        // A long deletion was made at the time of its first change, however late the others are.
+        // All changes of one revision, such as a large deletion, have the time of the first one.
         if (namespace !== 0 && read.get(namespace) === change.revision) {
           return;
         }
@@ -241,7 +235,7 @@ export class LastChanges {
     }
   }
 
-  /** Returns what is left at the moment of a time that was measured at `sinceMs`. */
+  /** Returns the time to live that remains at the moment. `remainingMs` was measured at `sinceMs`. */
   timeLeft({ ttlMs, remainingMs }: RestoredTime, sinceMs: number): RestoredTime {
     const { atMs, steadyMs = 0 } = this.#options;
     return {
@@ -348,13 +342,13 @@ export class LastChanges {
   }
 }
 
-/** The answers of the segments up to this one are too old, if they were given before this time. */
+/** Answers have expired if they are in a segment up to `segment`, and were given before `atMs`. */
 interface AnswerCutoff {
   readonly segment: number;
   readonly atMs: number;
 }
 
-/** Counts back from a moment in the last segment. Jumps of the clock and pauses add no age. */
+/** Goes back by `answerAgeMsMax` from the moment. Jumps of the clock and pauses do not count. */
 function answerCutoffOf({ lineage }: Manifest, momentMs: number): AnswerCutoff {
   if (lineage === undefined) {
     return { segment: Infinity, atMs: momentMs - answerAgeMsMax };

@@ -25,13 +25,13 @@ import type { Target } from "../targets/target.ts";
 import { openSegment } from "./open-segment.ts";
 import { newestPoints, type RestorePoint, verifyBaseOf } from "./points.ts";
 
-/** A replicator has the state at the end of the segment `applied`. That may be gone, or 0. */
+/** How far a standby has come: it has the state at the end of the segment `applied`. That segment may have expired, and is 0 before the first load. */
 export interface ChainPosition {
   readonly chain: string;
   readonly applied: number;
   /** The revision of that segment, if the replicator knows it. */
   readonly revision?: number | undefined;
-  /** The last segment of which it has at least a part, if that is not `applied`. */
+  /** The last segment that it has begun to apply, if that is not `applied`. */
   readonly applying?: number | undefined;
   /** The stamp of that last segment, if the replicator knows it. */
   readonly stamp?: string | undefined;
@@ -42,9 +42,9 @@ export interface NextStepOptions extends Pick<ChainScanOptions, "damaged"> {
   readonly keys: readonly BackupKey[];
   /** Like `damaged`, for a segment of the replicator's chain. */
   readonly unreadable?: number | undefined;
-  /** Whether backups by themselves count as points, too. That costs a survey of the target. */
+  /** Whether backups without segments count as points, too. That needs a scan of the whole target. */
   readonly isThorough?: boolean;
-  /** The text of `--cluster`. No step leads to a branch that it does not name. */
+  /** The value of `--cluster`. Branches that do not match it are ignored. */
   readonly given?: string | undefined;
   readonly signal?: AbortSignal | undefined;
 }
@@ -55,20 +55,14 @@ export type ReplicationStep =
   | { readonly type: "segments"; readonly chain: Chain; readonly last: number }
   /** Nothing is newer. The source still had this state at `atMs`, if the target says so. */
   | { readonly type: "current"; readonly atMs: number | null }
-  /** No segments lead to the newest point. */
+  /** No unbroken range of segments leads to the newest point, so it must be loaded from a base. */
   | { readonly type: "gap"; readonly point: RestorePoint; readonly reason: string }
-  /**
-   * The source has gone on, but there is no step yet. `isNewest`: the position is certainly the
-   * newest point that can be restored.
-   */
+  /** The source has newer changes that cannot be applied yet. `isNewest` is true if the position is certainly the newest point that can be restored. */
   | { readonly type: "blocked"; readonly reason: string; readonly isNewest: boolean }
-  /** The source has gone on from another state, so it may lack changes of the position. */
+  /** The source has continued from a different state, so it may lack changes that the standby has. */
   | { readonly type: "diverged"; readonly reason: string };
 
-/**
- * Returns the next step from a position. No step leaves its branch: a new one begins exactly when
- * a cluster may have lost changes. Throws the code `key` if the newest point needs another key.
- */
+/** Returns what a standby should do next. No step leaves the standby's branch, because a new branch means that the source may have lost changes. Throws the code `key` if the newest point needs another key. */
 export async function nextStep(
   target: Target,
   position: ChainPosition,
@@ -102,9 +96,7 @@ export async function nextStep(
   );
 }
 
-/**
- * Says how the target's segments differ from those that a replicator has. Null if nothing tells.
- */
+/** Describes how the target's segments differ from those that were applied, or returns null. */
 async function mismatchAt(
   chain: Chain,
   { applied, applying = applied, revision, stamp }: ChainPosition,
@@ -123,7 +115,7 @@ async function mismatchAt(
     : null;
 }
 
-/** Returns what the target knows of the end of a segment, even if that is gone. */
+/** Returns the revision and stamp at the end of a segment. Uses its neighbours if it has expired. */
 async function endOf(
   chain: Chain,
   number: number,
@@ -163,7 +155,7 @@ async function segmentsAfter(
   return last > applied ? { type: "segments", chain, last } : null;
 }
 
-/** Returns the step of a replicator whose source is idle or dead, without a survey. Else null. */
+/** Returns `current` if the source has written nothing new, or else null. Needs no full scan. */
 async function stepIfUpToDate(
   target: Target,
   chain: Chain,
@@ -220,7 +212,7 @@ async function stepInHistory(
   const { applied, revision: known } = position;
   const own = history.chains.find((it) => it.chain.name === chain.name);
   const at = await segmentManifest(chain, applied, options.signal);
-  // If the segment is gone, a later one keeps an older backup from counting as newer.
+  // If the segment has expired, a later one bounds its revision. Otherwise an old backup could seem newer.
   const later = own?.stretches.find(({ first }) => first > applied)?.start.lowest_revision;
   const end = own?.head && own.head.number >= applied ? own.head.manifest.revision : undefined;
   const bound = known ?? later ?? end;
@@ -276,13 +268,13 @@ async function stepInHistory(
       };
 }
 
-/** Says why the states after a gap need not descend from a position in their branch, or null. */
+/** Returns why the chains after a gap may not descend from the standby's position, or null. */
 function whyDescentIsUncertain(
   { chains }: ClusterHistory,
   chain: Chain,
   { applied, applying = applied, revision = 0, stamp }: ChainPosition,
 ): string | null {
-  // A copy begins a branch only if it finds the segments that it lacks.
+  // A source that runs from an old copy begins a new branch only if it sees the segments it lacks.
   const head = chains.find((it) => it.chain.name === chain.name)?.head;
   if (head?.manifest.lineage && head.number < applied) {
     return `the target knows ${chain.name} only up to the segment ${head.number}, and ${applied} was applied`;
@@ -312,7 +304,7 @@ function historiesAround(
   if (own !== undefined) {
     return { own, successors: usable.filter((it) => succeeds(it, own)) };
   }
-  // A branch has the number of its first chain, so a chain that is gone was of no higher one.
+  // A branch has the number of its first chain, so an expired chain was in no branch above its number.
   const [only, other] = usable.filter((it) => it.branch <= chain.number);
   const successors = usable.filter(
     (it) => it.branch > chain.number && (!only || succeeds(it, only)),

@@ -11,7 +11,7 @@ export interface SegmentRange {
   open(number: number): Promise<Backup>;
 }
 
-/** Returns the segments of a chain from one number to another. */
+/** Returns a range of segments that is read with these keys. */
 export function segmentsOf(
   { chain, first, last }: { readonly chain: Chain; readonly first: number; readonly last: number },
   keys: readonly BackupKey[],

@@ -40,13 +40,13 @@ export interface RestorePoint {
   /** The name of its history. */
   readonly history: string;
   readonly clusterId: string;
-  /** Only a label: nothing is ordered by it. */
+  /** The time that is shown to users. Points are never ordered by it. */
   readonly atMs: number;
   /** The backups from which it can be reached, the best one first. There is at least one. */
   readonly bases: readonly BaseBackup[];
-  /** Null if the point is its base by itself. */
+  /** Null if the point is a backup without segments. */
   readonly chain: Chain | null;
-  /** The segments from which a base takes those that it needs. */
+  /** The range of available segments. A base needs only those after its revision. */
   readonly first: number;
   readonly last: number;
   /** Null if the point is the end of the last segment. */
@@ -55,7 +55,7 @@ export interface RestorePoint {
   readonly steadyMs: number;
   /** The highest revision that its history has reached, even after the point. */
   readonly revision: number;
-  /** The things that may be newer, and have been passed over. */
+  /** Messages about backups and segments that may be newer, but were skipped. */
   readonly warnings: readonly string[];
   /** See `FoldRequest.needed`. */
   readonly needed?: readonly string[] | undefined;
@@ -69,19 +69,19 @@ export interface FindPointOptions extends ChainReadOptions {
   readonly showTime?: (atMs: number) => string;
 }
 
-/** A segment at or in which a history had a time. Without a point, no base reaches it. */
+/** A position in a history whose time is the wanted one. `point` is null if it has no base. */
 interface TimeMatch {
   readonly history: ClusterHistory;
   readonly chain: Chain;
-  /** The last segment that is over at that time. */
+  /** The last segment that had ended by that time. */
   readonly whole: number;
   readonly point: RestorePoint | null;
 }
 
-/** Number of segments on each side of a time whose order is checked, if no lineage vouches. */
+/** Without a lineage, the timestamps of this many segments on each side are checked for their order. */
 const neighboursMax = 100;
 
-/** Surveys a target for `findPoint`. If the cluster is settled, it reads no chain of another. */
+/** Scans a target for `findPoint`. If the cluster is known, the chains of others are not read. */
 export async function scanForPoint(
   target: Target,
   wanted: WantedPoint,
@@ -92,12 +92,12 @@ export async function scanForPoint(
   const named = chain ? chain.cluster : given;
   const cluster = named ?? (isWhole ? undefined : ownId);
   const archive = await scanArchive(target, { ...options, cluster });
-  // Without a history of its own, a cluster is offered those of the others.
+  // If the cluster has no history in the target, the error must list those of the other clusters.
   const isForeign = cluster !== named && !archive.histories.some((it) => it.clusterId === ownId);
   return isForeign ? scanArchive(target, options) : archive;
 }
 
-/** Returns the point that is meant. Throws an `ArchiveRefusal` unless there is just one. */
+/** Returns the wanted point. Throws an `ArchiveRefusal` if there is none, or more than one. */
 export async function findPoint(
   archive: Archive,
   wanted: WantedPoint,
@@ -111,7 +111,7 @@ export async function findPoint(
   if (wanted === "latest") {
     return newestIntact(history, options);
   }
-  // Before a history began, the state was that of the ones which it has succeeded.
+  // A time before the start of a history may belong to one of the histories that it has replaced.
   const histories = candidatesOf(archive, choice);
   const found: TimeMatch[] = [];
   for (const each of histories) {
@@ -181,10 +181,7 @@ export function newestPoints(history: ClusterHistory): RestorePoint[] {
   });
 }
 
-/**
- * Returns the backups above the end of a history that need not descend from it: those of an unknown
- * branch, and those from before its last chain, as when the cluster has gone back to a copy.
- */
+/** Returns the backups that have a higher revision than a history, but may not descend from it. Their branch is unknown, or they were taken before its last chain began, as when the cluster was rolled back to an old copy. */
 export function backupsOfUnknownDescent(history: ClusterHistory): BaseBackup[] {
   const { head, spans = [] } = history.chains.findLast((it) => it.head !== null) ?? {};
   const beginMs = Math.min(...spans.map((span) => span.from_ms), head?.untilMs ?? 0);
@@ -204,7 +201,7 @@ export function newestPoint(
   return newestPoints(history).find(({ chain }) => chain !== null || !needsChain) ?? null;
 }
 
-/** Like `newestPoint`, but passes over backups that are damaged or have another key. */
+/** Like `newestPoint`, but skips backups that are damaged or have another key. */
 async function newestIntact(
   history: ClusterHistory,
   options: ChainReadOptions,
@@ -238,10 +235,7 @@ async function newestIntact(
   );
 }
 
-/**
- * Names the backups with a later time but a lower revision than a point. Either a clock was wrong,
- * or the cluster has gone back to a copy. Only a chain can tell, so without one this throws.
- */
+/** Returns a warning about backups with a later time but a lower revision than a point. Either a clock was wrong, or the cluster was rolled back to an old copy. Only a chain shows which, so this throws if there is none. */
 function warningsAboutOrder({ backups, chains }: ClusterHistory, point: RestorePoint): string[] {
   const named = chains.flatMap(({ head }) => head?.manifest.lineage?.bases ?? []);
   const [newest] = point.bases;
@@ -265,7 +259,7 @@ function warningsAboutOrder({ backups, chains }: ClusterHistory, point: RestoreP
     .map(({ target }) => `${target.name} has a later time, but an earlier revision`);
 }
 
-/** Reads a point that is a backup by itself. Resolves to the reason why it is unusable, or null. */
+/** Verifies the first base of a point. Resolves to the reason why it is unusable, or to null. */
 export async function verifyBaseOf(
   { bases: [base] }: RestorePoint,
   options: ChainReadOptions,
@@ -290,7 +284,7 @@ function pointOfBackup(history: ClusterHistory, base: BaseBackup): RestorePoint 
   };
 }
 
-/** Returns the end of a segment. Its list of bases is empty if none precedes it. */
+/** Returns the point at the end of a segment. It has no bases if no backup precedes it. */
 function endPoint(
   history: ClusterHistory,
   stretch: Stretch,
@@ -335,7 +329,7 @@ async function pointOfSegment(
   return point;
 }
 
-/** Returns where a history had a time, also before it branched off. */
+/** Returns the positions in a history that have this time, or else those before it branched off. */
 async function matchesInHistory(
   archive: Archive,
   history: ClusterHistory,
@@ -355,7 +349,7 @@ async function matchesInHistory(
     const place = { chain: chain.number, number: whole + Number(hasPart) };
     return parent !== null && comparePositions(place, parent.fork) <= 0;
   };
-  // The other branch may have been idle for long after this one began.
+  // The parent may have stayed idle long after this branch began, so own matches come first.
   return matches.length > 0 ? matches : inherited.filter(isShared);
 }
 
@@ -382,7 +376,7 @@ async function matchesInPeriod(
   if (atMs === takenAtMs(end) || (next === null && whole === span.first)) {
     return matchesWith(point);
   }
-  // The time of a segment before the span is that of another clock.
+  // A segment before the span was dated before the clock jumped, so its time is not comparable.
   const lateMs = whole > span.first || takenAtMs(end) === span.from_ms ? takenAtMs(end) : null;
   if (next === null) {
     return matchesWith({
@@ -403,7 +397,7 @@ async function matchesInPeriod(
   return matchesWith({ ...point, bases, last: next.number, cut });
 }
 
-/** Returns the segments near one that do not exceed a time, although the next one does. */
+/** Returns the segments near `number` that are not later than a time, while their successor is. */
 async function crossingsNear(
   { chain, first, last }: Stretch,
   number: number,

@@ -6,15 +6,15 @@ import { changeOfAnswer, type SegmentRecord } from "../records/segment-records.t
 import { damaged } from "../targets/backup-error.ts";
 import type { SegmentRange } from "./open-segment.ts";
 
-/** A segment whose reading has begun. */
+/** A segment whose manifest has been read. */
 export interface OpenSegment {
   readonly number: number;
   readonly manifest: Manifest;
-  /** Reads it from its start, at each call. */
+  /** Yields its records. Each call starts from the beginning. */
   records(): AsyncGenerator<readonly BackupRecord[]>;
 }
 
-/** Number of segments that are fetched ahead, and the size up to which they are fetched whole. */
+/** Number of segments that are prefetched, and the size up to which their records are, too. */
 const aheadMax = 8;
 const wholeBytesMax = 512 * 1024;
 
@@ -54,7 +54,7 @@ async function fetchSegment(
   };
 }
 
-/** Yields the records of a backup or a segment, some at a time. A segment's answers are changes. */
+/** Yields the records of a backup or segment in batches. A segment's `answer` records become changes. */
 export async function* batchesOf(backup: Backup): AsyncGenerator<readonly BackupRecord[]> {
   for await (const { records } of backup.batches()) {
     const { manifest } = backup;

@@ -21,7 +21,7 @@ export interface ListedBackup {
   /** The name of the folder. */
   readonly name: string;
   readonly target: Target;
-  /** Null only if there is a problem. The manifest is not authenticated. */
+  /** Null only if `problem` is set. The manifest is not authenticated. */
   readonly manifest: Manifest | null;
   /** Has the code `missing` if the backup is still being written, or was interrupted. */
   readonly problem: BackupError | null;
@@ -57,7 +57,7 @@ export async function readManifest(
   return { manifest: decodeManifest(path, content), content };
 }
 
-/** Returns why the data files of a backup are not those of its manifest, or null. Needs no key. */
+/** Checks the data files of a backup against its manifest. Returns the problem, or null. Needs no key. */
 export async function checkFiles(
   target: Target,
   { files }: Manifest,
@@ -140,7 +140,7 @@ export async function listBackups(
 /**
  * Deletes a complete or an incomplete backup, and leaves all other files. The manifest goes first,
  * so an interrupted deletion leaves an incomplete backup. Refuses a foreign or a newer manifest,
- * and one that cannot be read, unless `isOwn` says that the folder can have nothing else.
+ * and one that cannot be read, unless `isOwn` says that the folder certainly belongs to the caller.
  */
 export async function deleteBackup(
   target: Target,

@@ -16,7 +16,7 @@ export const plainBytesMax = 1024 * 1024;
 const storedBytesMax = plainBytesMax + 64 * 1024;
 const lengthBytes = 4;
 
-/** Compresses and encrypts the block with this number, and returns it after its length. */
+/** Compresses and encrypts the block with this number. The result begins with its length. */
 export async function packBlock(
   plain: Uint8Array,
   number: number,

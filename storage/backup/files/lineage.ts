@@ -1,9 +1,6 @@
-/**
- * Where a chain comes from, and what its writer has seen so far. The newest lineage of a chain
- * replaces all earlier ones. The properties have the names that they have in a manifest.
- */
+/** The part of a segment's manifest that describes its chain: its descent, its bases, and the behaviour of the clock. Only the newest lineage of a chain counts. Properties are named as in JSON. */
 export interface Lineage {
-  /** Random. The cluster notes it before it stores the segment, and so recognises its own. */
+  /** A random id. The cluster records it before it stores the segment, to recognise its own segments. */
   readonly stamp: string;
   /** The number of the first chain of its branch. */
   readonly branch: number;
@@ -14,7 +11,7 @@ export interface Lineage {
    * not know which of them was stored. Absent below feature level 6, and if there are none.
    */
   readonly continues?: readonly (SegmentPosition & { readonly stamp: string })[];
-  /** The ends that the other histories had when this one began; see `headFingerprint`. */
+  /** The heads of the other histories when this one began; see `headFingerprint`. */
   readonly after: readonly string[];
   readonly interval_ms: number;
   /** The last time at which the cluster still had the state of the segment before. */
@@ -24,7 +21,7 @@ export interface Lineage {
   /** The backups that the chain descends from. */
   readonly bases: readonly BaseReference[];
   readonly spans: readonly ClockSpan[];
-  /** Segments that were found missing or damaged. Readers look at them again. */
+  /** Segments that the writer has found missing or damaged. Readers verify them again. */
   readonly lost: readonly number[];
   /** Number of the namespaces that the cluster has ever deleted. Release 0.5.0 does not count. */
   readonly deleted_namespaces?: number;
@@ -32,7 +29,7 @@ export interface Lineage {
   readonly locks?: number;
 }
 
-/** The place of a segment. Both numbers begin at 1. */
+/** The number of a chain, and of a segment in it. Both begin at 1. */
 export interface SegmentPosition {
   readonly chain: number;
   readonly number: number;
@@ -46,7 +43,7 @@ export interface BaseReference {
   readonly at_ms: number;
 }
 
-/** A time in which the clock ran evenly. The chain ended at `first` then, and at last at `last`. */
+/** A period in which the wall clock did not jump. The newest segment was `first` at `from_ms`, and `last` at `until_ms`. */
 export interface ClockSpan {
   readonly first: number;
   readonly last: number;
@@ -61,31 +58,31 @@ export interface ClockSpan {
 
 /** The branch of a cluster's first chain, and of all chains without a lineage. */
 export const firstBranch = 1;
-/** The time of day may differ by this from the monotonic clock without having jumped. */
+/** The wall clock has jumped if it differs from the monotonic clock by more than this. */
 export const jumpMs = 1000;
-/** The time of a change may lie this far outside its segment, through delays and other clocks. */
+/** Delays and clock skew may put the timestamp of a change this far outside its segment. */
 export const clockSlackMs = 10_000;
 
 const spansMax = 64;
 
-/** Returns a number below 0 if the first place precedes the second, and 0 if they are equal. */
+/** Orders positions by chain, and then by segment. */
 export function comparePositions(a: SegmentPosition, b: SegmentPosition): number {
   return a.chain - b.chain || a.number - b.number;
 }
 
-/** A look of the writer at the cluster. */
+/** One poll in which the writer of a chain has asked the cluster for changes. */
 export interface ClusterPoll {
-  /** The segment that has the state which the look has found. */
+  /** The newest segment after this poll. */
   readonly segment: number;
   readonly atMs: number;
-  /** The monotonic time since the end of the last span. Null if another process has seen that. */
+  /** Monotonic time since the end of the last span. Null if another process has written that span. */
   readonly elapsedMs: number | null;
   readonly intervalMs: number;
-  /** The time for which moments must keep their times. */
+  /** The retention period. Spans within it should not be dropped. */
   readonly keepMs: number;
 }
 
-/** Returns the spans after a look. The last one ends at the time that the look shall have. */
+/** Adds a poll to the spans: extends the last one, or begins a new one after a jump or a pause. */
 export function spansAfter(spans: readonly ClockSpan[], poll: ClusterPoll): readonly ClockSpan[] {
   const { segment, atMs, elapsedMs, intervalMs } = poll;
   const last = spans.at(-1);
@@ -104,7 +101,7 @@ export function spansAfter(spans: readonly ClockSpan[], poll: ClusterPoll): read
   return shortened([...spans, next], poll);
 }
 
-/** Keeps the list short. The moments of a span that is left out have no time any more. */
+/** Drops a span if there are too many. Its moments can then no longer be found by their time. */
 function shortened(
   spans: readonly ClockSpan[],
   { intervalMs, keepMs }: ClusterPoll,
@@ -123,7 +120,7 @@ function shortened(
     .filter((_, at) => at !== shortest);
 }
 
-/** Joins spans over the pauses between them, unless another span has times of such a pause. */
+/** Merges spans that only a pause separates, unless another span overlaps that pause. */
 export function joinedSpans(spans: readonly ClockSpan[]): ClockSpan[] {
   const joined: ClockSpan[] = [];
   for (const span of spans) {
@@ -141,7 +138,7 @@ export function joinedSpans(spans: readonly ClockSpan[]): ClockSpan[] {
   return joined;
 }
 
-/** Returns the least time that a span has really lasted. A wrong clock cannot lengthen it. */
+/** Returns a lower bound of the real duration of a span. A wrong clock cannot raise it. */
 export function provenLengthMs(span: ClockSpan, intervalMs: number): number {
   const labelledMs = Math.max(0, span.until_ms - span.from_ms);
   return span.kind === "unwatched"

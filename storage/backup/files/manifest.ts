@@ -10,7 +10,7 @@ export const manifestFile = "manifest.json";
 export const formatVersion = 1;
 /** The version of a segment of continuous backup, and the highest that this release reads. */
 export const segmentVersion = 2;
-/** Maximum size of a manifest. It has room for more than 20,000 data files. */
+/** Maximum size of a manifest. It can list more than 20,000 data files. */
 export const manifestBytesMax = 4 * 1024 * 1024;
 
 const formatName = "flotilla-backup";
@@ -43,9 +43,9 @@ export interface Manifest {
   readonly restored_revision?: number;
   /** Number of data shards. */
   readonly shards: number;
-  /** Those of the `end` record, which release 0.4.0 compares. Show `contentsOf` to users. */
+  /** The counts of the `end` record, which release 0.4.0 checks. For users, see `contentsOf`. */
   readonly counts: RecordCounts;
-  /** Number of the `answers` in `counts` that are a part of a job or of a user. Absent if 0. */
+  /** How many of `counts.answers` only carry the state of a job or a user's settings. Absent if 0. */
   readonly attachments?: number;
   /** Size of the records before compression. */
   readonly record_bytes: number;

@@ -14,7 +14,7 @@ export interface BeginRecord {
   readonly revision: Revision;
   /**
    * The revision with which the cluster's last whole restore or promotion has ended, or 0 if it had
-   * none. Segments and the backups of release 0.5.0 do not say.
+   * none. Absent in segments, and in the backups of release 0.5.0.
    */
   readonly restoredRevision?: Revision;
   /** The meta shard, then all shards that own keys. */
@@ -49,7 +49,7 @@ const storedField = struct<Omit<BeginRecord, "type" | "restoredRevision">>({
   shards: list(shardCutField),
 });
 
-/** Carries `restoredRevision`, because earlier releases pass over every entry of shard 0. */
+/** An extra entry of `shards` that carries `restoredRevision`. Earlier releases ignore shard 0. */
 const restoredEntry = { shard: 0, appliedIndex: 0, digest: "restored" };
 
 /** The binary form of a `BeginRecord`. */

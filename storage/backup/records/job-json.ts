@@ -12,11 +12,11 @@ export interface JobJson {
 /** Describes that form in error messages. */
 export const jobJsonForm = `an object with the integers attempts and delay_ms (up to a year), the time at, and last_error of up to ${jobErrorBytesMax} bytes`;
 
-/** A new leader extends deadlines, so the rest of a delay can be above the maximum. */
+/** A new leader extends deadlines, so the remaining delay can be above the maximum. */
 const restMsMax = delayMsMax + 86_400_000;
 const attemptsMax = 2 ** 32;
 
-/** Converts a state to JSON. A job without attempts left is buried after one more failure. */
+/** Converts a state to JSON. A job without attempts left becomes a dead letter at its next failure. */
 export function jobJson({ attempts, error, delayMs, atMs }: QueueJobState): JobJson {
   return {
     attempts,

@@ -1,7 +1,4 @@
-/**
- * The final segment of a switchover has the held locks. Each has the form of a kept answer, because
- * the commands of all releases pass those on to a standby, and would take a new record for damage.
- */
+/** The final segment of a switchover contains the held locks. Each is encoded as an `answer` record: the commands of older releases pass those on to a standby, but would treat a new type of record as damage. */
 import { hash } from "node:crypto";
 import { Revision } from "../../../cluster/types.ts";
 import { struct, text, versioned } from "../../codec/fields.ts";
@@ -23,11 +20,11 @@ const stampedField = versioned(
   struct<StampedLock>({ stamp: text, lock: movedLockField }),
 );
 
-/** Begins the fingerprint. That of a request is a hash, and has no colon. */
+/** Prefix of the fingerprint that marks a lock. A real fingerprint is a hash, and has no colon. */
 const mark = "lock:";
-/** Readers leave out old answers, but a cluster may stay closed for any time. */
+/** A time in the far future. Readers drop old answers, but a lock must stay however long it waits. */
 const agelessMs = 2 ** 48;
-/** With this revision, that time has no effect on the choice of a moment. */
+/** With revision 0, that time does not affect which changes belong to a moment. */
 const revision = Revision(0);
 const outcome = encodeOutcome({
   result: { type: "done" },

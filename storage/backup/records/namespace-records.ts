@@ -25,7 +25,7 @@ export type NamespaceItem =
   | ({ readonly type: "lease" } & LeaseRecord)
   | ({ readonly type: "namespace_key" } & KeyValue);
 
-/** Distance from the revision of a backup, if the clock is of no use. */
+/** Amount by which a restore raises the revision if the clock gives no higher one. */
 const revisionGap = 1_000_000_000;
 /** Maximum size of one key with its value. */
 const itemBytesMax = 2 * 1024 * 1024;

@@ -166,7 +166,7 @@ export const recordField: field.Field<BackupRecord> = field.union<BackupRecord>(
   user: {
     code: 4,
     fields: { user: userField },
-    // Only for requests and temporary folds, too; see `recordsOfAccess`.
+    // This form, too, is never stored in a backup; see `recordsOfAccess`.
     later: {
       code: 18,
       isNeeded: ({ user }) => hasSettings(user),
@@ -177,7 +177,7 @@ export const recordField: field.Field<BackupRecord> = field.union<BackupRecord>(
   key: {
     code: 6,
     fields: keyField,
-    // Only for requests and temporary folds. Release 0.4.0 cannot read it; see `answerOfJob`.
+    // Only for requests and temporary folds, because release 0.4.0 cannot read it; see `answerOfJob`.
     later: { code: 17, isNeeded: ({ job }) => job !== undefined, fields: keyField },
   },
   answer: {
@@ -288,7 +288,7 @@ export class RecordReader {
   #rest: Uint8Array[] = [];
   #restBytes = 0;
   #neededBytes = lengthBytes;
-  /** The state of a job whose key has not followed yet. */
+  /** The state of a job, which is attached to the next key. */
   #pendingJob: { readonly key: Uint8Array; readonly job: QueueJobState } | null = null;
   /** The login rules and the limit of the user that follows. */
   #settings: UserSettings | undefined;
@@ -348,7 +348,7 @@ export class RecordReader {
         change: { ...change, record: change.record && { ...change.record, job } },
       };
     }
-    // A backup leaves out a large value that lacks chunks, but has already announced its state.
+    // The key differs if the backup has skipped a damaged large value after writing its job state.
     return record.type === "key" && Buffer.compare(record.key, key) === 0
       ? { ...record, job }
       : record;
@@ -398,7 +398,7 @@ export function decodeBlock(block: Buffer): BackupRecord[] {
   return records;
 }
 
-/** Returns the size of the record at an offset with its length, as far as `input` tells it. */
+/** Returns the size of the record at `at` with its length prefix, or of the prefix if that is cut off. */
 export function frameBytesAt(input: Buffer, at: number): number {
   const length = at + lengthBytes <= input.length ? input.readUInt32BE(at) : 0;
   if (length > recordBytesMax) {

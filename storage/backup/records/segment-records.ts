@@ -19,7 +19,7 @@ export interface ChangeRecord {
 
 /** A namespace at the end of a segment. */
 export interface SegmentNamespace extends NamedSettings {
-  /** Tells it from an earlier namespace of the same name. */
+  /** Distinguishes it from an earlier namespace of the same name. */
   readonly shard: number;
   readonly revision: number;
   readonly keys: number;
@@ -27,7 +27,7 @@ export interface SegmentNamespace extends NamedSettings {
   readonly isNew: boolean;
 }
 
-/** Precedes the `end` of a segment. It has all that any node needs to write the next one. */
+/** The record before the `end` of a segment. With it, any node can continue the chain. */
 export interface SegmentRecord {
   readonly type: "segment";
   /** The segment has the changes above this revision, up to that of its `begin`. */
@@ -64,7 +64,7 @@ const placedOutcome = struct<Pick<FeedAnswer, "revision" | "outcome"> & { atMs: 
 
 /**
  * Returns the fields of the `answer` record by which a segment stores a change of a kept answer.
- * Release 0.4.0 passes over that record, but would take a new kind of `change` for damage.
+ * Release 0.4.0 ignores that record, but would treat a new kind of `change` as damage.
  */
 export function answerOfChange(change: FeedAnswer, atMs: number): RestoredAnswer {
   const { key: name, resource, client, fingerprint } = change;
@@ -94,7 +94,7 @@ export function jobOfAnswer({ name, outcome }: RestoredAnswer): QueueJobState | 
   return name.length === 0 ? decodeWith(jobStateField.read, outcome) : undefined;
 }
 
-/** Tells the record of `answerOfSettings` from that of `answerOfJob`. */
+/** Distinguishes the record of `answerOfSettings` from that of `answerOfJob`. */
 const settingsClient = "user";
 
 /** Returns the fields of the `answer` record that precedes a user with login rules or a limit. */

@@ -14,7 +14,7 @@ import { isLateCopy, partOf } from "../../transactions/rows.ts";
 /** Returns the commit that the home shard had for an attempt at the moment of a backup, or null. */
 export type CommitOf = (id: string) => CommitDecision | null;
 
-/** The writes of one transaction to one key. Its key lock has kept all others away. */
+/** The writes of one transaction to one key. Its key lock has excluded all other writes. */
 export interface DecidedKey {
   readonly key: Uint8Array;
   readonly revision: Revision;
@@ -22,7 +22,7 @@ export interface DecidedKey {
 }
 
 /**
- * The writes that a frozen shard still owes to committed transactions, in the order of their keys.
+ * The writes of committed transactions that a frozen shard has not applied yet, in the order of their keys.
  * New values are computed one at a time, so appends to large values need no memory before that.
  */
 export class DecidedWrites {
@@ -69,10 +69,7 @@ export class DecidedWrites {
   }
 }
 
-/**
- * Like `withHolders`, with the deletions that `txn_finish` will spare. Reads only the keys that
- * their holders delete. The operations on each key keep their order.
- */
+/** Like `withHolders`, but also decides which deletions of claimed jobs `txn_finish` will skip. Reads only those jobs. The operations on each key keep their order. */
 async function withClaims(
   shard: FrozenShard,
   operations: readonly TransactionOperation[],

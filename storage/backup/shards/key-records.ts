@@ -20,7 +20,7 @@ import { stateTable } from "../../state/state-tables.ts";
 import type { BackupRecord } from "../records/records.ts";
 import { type CommitOf, type DecidedKey, DecidedWrites } from "./decided-writes.ts";
 
-/** The rest of a key's time to live and of its delay. Null stands for the whole time. */
+/** The remaining time to live and delay of a key. Null means that none of it has passed. */
 interface KeyTimes {
   readonly remainingMs: number | null;
   readonly delayMs: number | null;
@@ -30,11 +30,7 @@ const wholeTimes: KeyTimes = { remainingMs: null, delayMs: null };
 /** No TTL group has this id. */
 const unknownGroup = Revision(Number.MAX_SAFE_INTEGER);
 
-/**
- * Makes the records of the TTL groups and keys of a frozen shard. It joins keys, deadlines, delays
- * and decided writes, which all have one order. Rows that do not fit together are no error here,
- * because the digest shows them, and an operator may have accepted them.
- */
+/** Reads the TTL groups and keys of a frozen shard as records. It merges the tables of keys, deadlines and delays with the decided writes, which are all sorted by key. Inconsistent rows are no error here: the digest reveals them, and an operator may have accepted them. */
 export class KeyRecords {
   readonly #shard: FrozenShard;
   readonly #intact: IntactRows;
@@ -179,7 +175,7 @@ class DeadlineCursor {
     this.#clockMs = clockMs;
   }
 
-  /** Passes the rows before a key. Returns false if `readMore` is due. The keys must ascend. */
+  /** Skips the rows before `key`. Returns false if `readMore` must be called. Keys must ascend. */
   reaches(key: Uint8Array): boolean {
     for (let row; (row = this.#rows[this.#at]) !== undefined; this.#at++) {
       if (Buffer.compare(row.key, key) >= 0) {
@@ -207,10 +203,7 @@ class DeadlineCursor {
   }
 }
 
-/**
- * Throws a failure of the store again. Any other exception of a decided part is a bug, which halts
- * the shard, too. The backup must then still save the other keys.
- */
+/** Rethrows only failures of the store. Any other exception in a decided transaction is a bug that also halts the shard, and the backup must then still save the other keys. */
 function unlessStoreFailure(error: unknown): undefined {
   if (error instanceof StoreFailure) {
     throw error;

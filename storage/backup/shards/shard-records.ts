@@ -35,7 +35,7 @@ export interface ShardRecords {
   chunk(chunkKey: Uint8Array): Promise<Uint8Array | null>;
   /** Returns whether the shard has a chunk. Valid after the last block. */
   hasChunks(): boolean;
-  /** Names a further loss of a damaged state. Call it before `next`. */
+  /** Reports more data that a damaged state lacks. Call it before `next`. */
   lose(what: string): void;
   /** Frees the state. Must be called, also after the last block. */
   close(): Promise<void>;
@@ -53,7 +53,7 @@ export function accessRecords(access: AccessState): ShardRecords {
 /**
  * Returns the records of a namespace. A namespace that is being loaded has none. `next` rejects
  * like that of `dataRecords`. A namespace that has lost keys gets another name, so that no restore
- * opens it to clients that take it for whole.
+ * opens it to clients as if it were complete.
  */
 export function namespaceRecords(
   frozen: FrozenNamespace,

@@ -41,7 +41,7 @@ export class BackupError extends Error {
   }
 }
 
-/** Says that what a command names is not in a target, or that it is not certain. */
+/** Thrown if the point or history that a user has named is not in the target, or is ambiguous. */
 export class ArchiveRefusal extends Error {
   override readonly name = "ArchiveRefusal";
   /** `early`: the time lies after the end of a chain, which may still reach it. */
@@ -53,7 +53,7 @@ export class ArchiveRefusal extends Error {
   }
 }
 
-/** Returns the error for a time that does not name one state. It offers the ends of segments. */
+/** Returns the error for a time that matches no single state. It suggests segments instead. */
 export function ambiguousTime(why: string, segments: readonly string[]): ArchiveRefusal {
   const ask = `${why}. These are the nearest certain states, oldest first:`;
   return new ArchiveRefusal("ambiguous", [ask, ...segments.map((id) => `  --at ${id}`)].join("\n"));

@@ -169,7 +169,7 @@ export class DirectoryTarget implements Target {
   }
 }
 
-/** A command that runs as root must not store a file that the nodes cannot read. */
+/** Gives a file that root has written to the owner of its folder, so that the nodes can read it. */
 async function giveToOwner(path: string, folder: string): Promise<void> {
   if (process.getuid?.() === 0) {
     // Some file systems have no owners, or refuse root.

@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { S3Client, type S3ClientConfig } from "@aws-sdk/client-s3";
 import { connectionFault, type ConnectionFault } from "../../../cluster/diagnosis/connection.ts";
 
-/** Attempts of each request. With their pauses, they bridge a few seconds. */
+/** Minimum number of attempts for each request. With their pauses, they take a few seconds. */
 const attemptsMin = 7;
 /** Time for which a request is repeated if the server has answered before. */
 const outageMs = 90_000;
@@ -60,11 +60,7 @@ interface Renewal {
   send<T>(request: () => Promise<T>): Promise<T>;
 }
 
-/**
- * Repeats a refused request with new credentials if a file of the AWS tools has changed, and keeps
- * them if it succeeds. The library reads each file once, and only a server can tell whether a file
- * was complete.
- */
+/** Retries a refused request with fresh credentials if a file of the AWS tools has changed, and keeps them if the retry succeeds. The library reads each file only once, and a changed file may be half written. */
 async function renewingCredentials(make: ProviderMaker): Promise<Renewal> {
   let settings = {};
   const sourceOf = (version: string) => ({

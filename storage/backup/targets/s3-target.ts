@@ -147,7 +147,7 @@ export class S3Target implements Target {
     if (await this.#putOnce(file, content, { IfNoneMatch: "*" })) {
       return true;
     }
-    // Without the condition, looking before and after leaves only a moment for another writer.
+    // The server has no conditional puts. Checking before and after leaves only a short race.
     const path = pathOf(this, file);
     const isTaken = (await this.list())?.files.includes(file) === true;
     if (!isTaken) {
@@ -296,7 +296,7 @@ function sendOptions(signal: AbortSignal | undefined): { readonly abortSignal?: 
   return signal === undefined ? {} : { abortSignal: signal };
 }
 
-/** An answer without a body has no name for its error. */
+/** Checks the status, because an answer without a body has no error name. */
 function isMissing(error: unknown): boolean {
   const { name, $metadata } = error as S3Failure;
   return $metadata?.httpStatusCode === 404 && name !== "NoSuchBucket";
