@@ -1,9 +1,9 @@
+import { featureLevels } from "../feature-level.ts";
 import { firstProcessOf, Machines } from "../sharding/machines.ts";
 import { NodeId } from "../types.ts";
-import { featureLevels } from "../feature-level.ts";
+import { isDrained, type NamespaceUsage, type ReportedNode, supports } from "./evidence.ts";
+import { sizeText } from "./format.ts";
 import type { Situation } from "./situation.ts";
-import { isDrained, type NamespaceUsage, type ReportedNode, supports } from "./state.ts";
-import { sizeText } from "./text.ts";
 
 /* The next steps that depend on the situation, or that several findings share. */
 
@@ -179,7 +179,7 @@ function lacksMachines({ voting, state }: Situation): boolean {
   return usable.length >= factor && placeable < factor;
 }
 
-/** Returns the advice for a cluster with too few nodes. It never suggests fewer than three replicas. */
+/** Returns the advice for too few nodes. It never suggests fewer than three replicas. */
 export function addNodesAdvice(situation: Situation): string {
   if (lacksMachines(situation)) {
     return `Add a machine with ${joinCommand}.`;

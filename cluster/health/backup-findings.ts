@@ -1,7 +1,7 @@
 import { backupCommand } from "./advice.ts";
+import { supports } from "./evidence.ts";
+import { timeText } from "./format.ts";
 import { type FindingRule, when } from "./rule.ts";
-import { supports } from "./state.ts";
-import { timeText } from "./text.ts";
 
 /** This limit equals that of the alert in deploy/prometheus. */
 const manualBackupMsMax = 2 * 86_400_000;

@@ -1,5 +1,5 @@
-import { awaitedBackupId } from "../sharding/cluster-map.ts";
 import { newestFeatureLevel } from "../feature-level.ts";
+import { awaitedBackupId } from "../sharding/cluster-map.ts";
 import {
   addNodesAdvice,
   restartAdvice,
@@ -19,19 +19,19 @@ import {
   type FindingText,
 } from "./advice.ts";
 import { backupRules } from "./backup-findings.ts";
-import { haltRules } from "./halt-findings.ts";
-import { type FindingRule, when } from "./rule.ts";
-import { disagreements, sidesOf, type Situation } from "./situation.ts";
-import { oldCopyAdvice, startedFromCopies } from "./old-copies.ts";
-import { slowRules } from "./slow-findings.ts";
 import {
   copiesOf,
   type NamespaceUsage,
   type NodeFacts,
   type ShardState,
   supports,
-} from "./state.ts";
-import { contentOf, shardNames, sizeText, timeText } from "./text.ts";
+} from "./evidence.ts";
+import { contentOf, shardNames, sizeText, timeText } from "./format.ts";
+import { haltRules } from "./halt-findings.ts";
+import { oldCopyAdvice, startedFromCopies } from "./old-copies.ts";
+import { type FindingRule, when } from "./rule.ts";
+import { disagreements, sidesOf, type Situation } from "./situation.ts";
+import { slowRules } from "./slow-findings.ts";
 
 const dayMs = 86_400_000;
 /** These limits equal those of the alerts in deploy/prometheus. */

@@ -1,9 +1,9 @@
 import { haltManual, haltText } from "../halt.ts";
 import type { FindingText } from "./advice.ts";
+import type { HaltedReplica } from "./evidence.ts";
+import { contentOf } from "./format.ts";
 import type { FindingRule } from "./rule.ts";
 import type { Situation } from "./situation.ts";
-import type { HaltedReplica } from "./state.ts";
-import { contentOf } from "./text.ts";
 
 /** The findings about log entries that throw an exception. */
 export const haltRules = {

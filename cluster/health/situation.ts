@@ -6,7 +6,7 @@ import {
   isDrained,
   type ReportedNode,
   type ShardState,
-} from "./state.ts";
+} from "./evidence.ts";
 
 /** The evidence, and the conclusions that several findings share. */
 export interface Situation extends HealthEvidence {

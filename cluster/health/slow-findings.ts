@@ -1,8 +1,8 @@
 import { waitCommand, type FindingText } from "./advice.ts";
+import type { ShardState } from "./evidence.ts";
+import { shardNames, sizeText } from "./format.ts";
 import { type FindingRule, when } from "./rule.ts";
 import type { Situation } from "./situation.ts";
-import type { ShardState } from "./state.ts";
-import { shardNames, sizeText } from "./text.ts";
 
 /** Maximum number of entries by which a replica lags in normal operation. */
 const lagMax = 1000;

@@ -1,7 +1,7 @@
+import type { HealthEvidence } from "./evidence.ts";
 import { rules } from "./findings.ts";
 import type { FindingRule } from "./rule.ts";
 import { situationOf } from "./situation.ts";
-import type { HealthEvidence } from "./state.ts";
 
 /** Something that is wrong now (`problem`), is changing (`notice`) or can become wrong (`risk`). */
 export interface Finding {

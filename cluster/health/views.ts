@@ -7,7 +7,7 @@ import type {
   ReportedNode,
   NodeViewState,
   ShardState,
-} from "./state.ts";
+} from "./evidence.ts";
 
 /** The cluster as one node sees it. */
 export interface ReportedView {
@@ -93,7 +93,8 @@ export function bestFirst(views: readonly ReportedView[]): readonly ReportedView
 }
 
 /**
- * Counts the bad links of each node. A missing link weighs more than an unstable one. A report from either end counts, because a link can fail in one direction.
+ * Counts the bad links of each node. A missing link weighs more than an unstable one. A report from
+ * either end counts, because a link can fail in one direction.
  */
 export function badLinkCounts(views: readonly ReportedView[]): ReadonlyMap<string, number> {
   const weights = new Map(views.map(({ nodeId }) => [nodeId, new Map<string, number>()]));

@@ -1,7 +1,7 @@
 import { assert } from "../assert.ts";
 import type { Elections } from "./leadership/elections.ts";
 import type { HandOvers } from "./leadership/hand-overs.ts";
-import type { IdleGroups } from "./leadership/sleep.ts";
+import type { IdleGroups } from "./leadership/idle-groups.ts";
 import type { LongLogKeeper } from "./long-log/keeper.ts";
 import type { LogTrimmer } from "./long-log/trimmer.ts";
 import type { MemberChanges } from "./members/member-changes.ts";
@@ -15,7 +15,7 @@ import type { TurnLoop } from "./turn/turn-loop.ts";
 export interface HousekeepingHost extends GroupsHost {
   readonly turn: TurnLoop;
   readonly silence: SilentPeers;
-  readonly sleep: IdleGroups;
+  readonly idleGroups: IdleGroups;
   readonly elections: Elections;
   readonly members: MemberChanges;
   readonly handOvers: HandOvers;
@@ -42,9 +42,9 @@ export class Housekeeping {
    *   process was paused.
    */
   tick(elapsedTicks: number): void {
-    const { silence, sleep, trimmer, keeper } = this.#host;
-    sleep.follow(silence.tick(elapsedTicks));
-    for (const replica of sleep.awake) {
+    const { silence, idleGroups, trimmer, keeper } = this.#host;
+    idleGroups.follow(silence.tick(elapsedTicks));
+    for (const replica of idleGroups.awake) {
       this.#tickReplica(replica, elapsedTicks);
     }
     for (const replica of this.#host.replicas()) {
@@ -60,8 +60,8 @@ export class Housekeeping {
   }
 
   #supervise(): void {
-    const { silence, sleep, members, handOvers, elections, keeper } = this.#host;
-    for (const replica of sleep.awake) {
+    const { silence, idleGroups, members, handOvers, elections, keeper } = this.#host;
+    for (const replica of idleGroups.awake) {
       members.check(replica);
     }
     handOvers.check(silence.now);
@@ -88,7 +88,7 @@ export class Housekeeping {
     replica.leaderlessTicks = raft.leader === null ? replica.leaderlessTicks + elapsedTicks : 0;
     replica.mayHaveMissedEntries ||= raft.hasHadOutage;
     this.#failRequestsIfAllStop(replica);
-    this.#host.sleep.ticked(replica);
+    this.#host.idleGroups.ticked(replica);
     this.#host.mark(replica);
   }
 

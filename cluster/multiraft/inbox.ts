@@ -4,7 +4,7 @@ import type { DigestCheck } from "./digests/digest-check.ts";
 import type { Frame, SnapshotHeader } from "./interfaces/transport.ts";
 import type { Elections } from "./leadership/elections.ts";
 import type { HandOvers } from "./leadership/hand-overs.ts";
-import type { IdleGroups } from "./leadership/sleep.ts";
+import type { IdleGroups } from "./leadership/idle-groups.ts";
 import type { LongLogKeeper } from "./long-log/keeper.ts";
 import { type MessageFilterHost, mustDrop } from "./message-filter.ts";
 import type { Distances } from "./peers/distances.ts";
@@ -21,7 +21,7 @@ export interface InboxHost extends MessageFilterHost {
   readonly byShard: ReadonlyMap<ShardId, Replica>;
   readonly turn: TurnLoop;
   readonly silence: SilentPeers;
-  readonly sleep: IdleGroups;
+  readonly idleGroups: IdleGroups;
   readonly elections: Elections;
   readonly distances: Distances;
   readonly links: QuietLinks;
@@ -97,7 +97,7 @@ export class PeerInbox {
   }
 
   #deliver(from: NodeId, replica: Replica, message: Message): void {
-    const { options, turn, sleep, digests } = this.#host;
+    const { options, turn, idleGroups, digests } = this.#host;
     if (message.type === "AppendEntries") {
       if (replica.raft.isContradictedBy(message)) {
         options.events.onContradicted?.(replica.shard, from);
@@ -108,7 +108,7 @@ export class PeerInbox {
     digests.asked(replica, message);
     replica.raft.step(message);
     if (!replica.raft.isQuiesced) {
-      sleep.resumeTicks(replica);
+      idleGroups.resumeTicks(replica);
     }
     turn.mark(replica);
   }
@@ -142,14 +142,14 @@ export class PeerInbox {
    * the log the peer has.
    */
   onPeerDisconnected(peer: NodeId, evidence: "gone" | "lost"): void {
-    const { options, peers, links, sleep } = this.#host;
+    const { options, peers, links, idleGroups } = this.#host;
     peers.disconnected(peer);
     links.disconnected(peer);
     for (const replica of this.#host.replicas()) {
       const { raft } = replica;
       if (raft.leader === peer || (raft.isLeader && replica.otherMembers().includes(peer))) {
         raft.reportUnreachable(peer, evidence);
-        sleep.wake(replica);
+        idleGroups.wake(replica);
       }
     }
     options.events.onPeerDisconnected(peer, evidence);

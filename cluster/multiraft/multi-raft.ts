@@ -140,7 +140,7 @@ export class MultiRaft {
           // The members may have to change now, which an idle group would not notice.
           replica.raft.wake();
         }
-        this.#parts.sleep.wake(replica);
+        this.#parts.idleGroups.wake(replica);
       }
     }
   }
@@ -172,7 +172,7 @@ export class MultiRaft {
     if (!replica.propose(command, done, logged, weight)) {
       return "overloaded";
     }
-    this.#parts.sleep.wake(replica);
+    this.#parts.idleGroups.wake(replica);
     return null;
   }
 
@@ -194,11 +194,14 @@ export class MultiRaft {
     if (!replica.read(done)) {
       return "overloaded";
     }
-    this.#parts.sleep.wake(replica);
+    this.#parts.idleGroups.wake(replica);
     return null;
   }
 
-  /** Pauses or resumes all groups. While paused, they resign, refuse clients, ignore frames and get no ticks. */
+  /**
+   * Pauses or resumes all groups. While paused, they resign, refuse clients, ignore frames and get
+   * no ticks.
+   */
   hold(isHeld: boolean): void {
     this.#state.isHeld = isHeld;
     for (const replica of this.#replicas.values()) {
@@ -207,7 +210,7 @@ export class MultiRaft {
         replica.raft.resign();
         replica.mayHaveMissedEntries = replica.raft.lastIndex > 0;
       }
-      this.#parts.sleep.wake(replica);
+      this.#parts.idleGroups.wake(replica);
     }
   }
 
@@ -270,7 +273,7 @@ export class MultiRaft {
   wake(shard: ShardId): void {
     const replica = this.#replicas.get(shard);
     if (replica !== undefined) {
-      this.#parts.sleep.wake(replica);
+      this.#parts.idleGroups.wake(replica);
     }
   }
 }

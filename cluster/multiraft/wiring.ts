@@ -7,7 +7,7 @@ import { PeerInbox, type InboxHost } from "./inbox.ts";
 import type { MultiRaftOptions } from "./interfaces/options.ts";
 import { Elections } from "./leadership/elections.ts";
 import { HandOvers } from "./leadership/hand-overs.ts";
-import { IdleGroups } from "./leadership/sleep.ts";
+import { IdleGroups } from "./leadership/idle-groups.ts";
 import { CatchUp } from "./long-log/catch-up.ts";
 import { LongLogKeeper } from "./long-log/keeper.ts";
 import { LogTrimmer } from "./long-log/trimmer.ts";
@@ -38,7 +38,7 @@ export interface GroupParts extends InboxHost, HousekeepingHost {
 
 /** The parts that are built first, because all others use them. */
 type BaseParts = GroupsHost &
-  Pick<GroupParts, "byShard" | "turn" | "hosted" | "silence" | "sleep" | "elections">;
+  Pick<GroupParts, "byShard" | "turn" | "hosted" | "silence" | "idleGroups" | "elections">;
 
 /** Builds the parts of a `MultiRaft`. */
 export function buildGroupParts(options: MultiRaftOptions, state: GroupsState): GroupParts {
@@ -77,9 +77,9 @@ export function buildGroupParts(options: MultiRaftOptions, state: GroupsState): 
     mark: turn.mark.bind(turn),
   };
   const silence = new SilentPeers(host);
-  const sleep = new IdleGroups(host, silence);
-  const elections = new Elections(host, sleep);
-  const base = { ...host, byShard, turn, hosted, silence, sleep, elections };
+  const idleGroups = new IdleGroups(host, silence);
+  const elections = new Elections(host, idleGroups);
+  const base = { ...host, byShard, turn, hosted, silence, idleGroups, elections };
   const links = partsForLinks(base);
   const all = { ...base, ...links, ...partsForLogs(base), ...partsForMembers(base, links) };
   const parts: GroupParts = {
@@ -109,7 +109,7 @@ function partsForLinks(
   turn.outbox.awaitsCommit = options.isAwaited;
   const heartbeats = new Heartbeats({
     ...base,
-    
+
     peers: () => peers.ids,
     mayPause: (peer) => links.mayPause(peer),
     send: (peer, leads) => {
@@ -132,7 +132,7 @@ function partsForLinks(
 function partsForLogs(
   base: BaseParts,
 ): Pick<GroupParts, "catchUp" | "trimmer" | "keeper" | "snapshots"> {
-  const { options, state, peers, byShard, silence, sleep, mark, replica } = base;
+  const { options, state, peers, byShard, silence, idleGroups, mark, replica } = base;
   const writtenBytes = (): number => writtenBytesOf(byShard.values());
   const isInContact = (id: NodeId): boolean => peers.isConnected(id) && !silence.wasSilent(id);
   return {
@@ -149,7 +149,7 @@ function partsForLogs(
       wake: (shard) => {
         const present = replica(shard);
         if (present !== null) {
-          sleep.wake(present);
+          idleGroups.wake(present);
         }
       },
       replica,
@@ -161,8 +161,8 @@ function partsForMembers(
   base: BaseParts,
   { heartbeats, peerView }: Pick<GroupParts, "heartbeats" | "peerView">,
 ): Pick<GroupParts, "handOvers" | "members" | "digests"> {
-  const { turn, hosted, sleep } = base;
-  const handOvers = new HandOvers(base, (replica) => sleep.resumeTicks(replica));
+  const { turn, hosted, idleGroups } = base;
+  const handOvers = new HandOvers(base, (replica) => idleGroups.resumeTicks(replica));
   return {
     handOvers,
     members: new MemberChanges({ ...base, handOvers }),
@@ -172,7 +172,7 @@ function partsForMembers(
         turn.outbox.addDigest(to, digest);
         turn.schedule();
       },
-      wake: (replica) => sleep.wake(replica),
+      wake: (replica) => idleGroups.wake(replica),
       isReachable: (peer) => peerView.isReachable(peer),
       announce: (replica) => heartbeats.announce(replica),
       quarantine: ({ shard }) => hosted.quarantine(shard),
@@ -180,21 +180,21 @@ function partsForMembers(
   };
 }
 
-function opened({ elections, sleep }: GroupParts, replica: Replica): void {
+function opened({ elections, idleGroups }: GroupParts, replica: Replica): void {
   elections.prefer(replica);
-  sleep.wake(replica);
+  idleGroups.wake(replica);
   elections.campaignWhenFirst(replica);
 }
 
-function closed({ heartbeats, sleep }: GroupParts, replica: Replica): void {
+function closed({ heartbeats, idleGroups }: GroupParts, replica: Replica): void {
   heartbeats.forget(replica.shard);
-  sleep.forget(replica);
+  idleGroups.forget(replica);
 }
 
 function afterReady(parts: GroupParts, replica: Replica): void {
   if (!replica.raft.isQuiesced) {
     // A command that was due may have woken an idle group. The group then needs ticks again.
-    parts.sleep.resumeTicks(replica);
+    parts.idleGroups.resumeTicks(replica);
   }
   parts.options.events.onProgress?.(replica.shard);
   parts.heartbeats.observe(replica);

@@ -147,7 +147,7 @@ function* sizesOf(owners: ArcOwners, sign: 1 | -1): Sliced<Size[]> {
   return sizes;
 }
 
-/** Takes `amount` in total from up to `countMax` of the largest sizes, so that these become equal. */
+/** Takes `amount` in total from up to `countMax` of the largest sizes, making them equal. */
 function takeFromLargest(sizes: readonly Size[], amount: number, countMax: number): Size[] {
   const sorted = sizes.toSorted((a, b) => b[1] - a[1]).slice(0, countMax);
   let [sum, count] = [0, 0];

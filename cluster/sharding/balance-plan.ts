@@ -43,10 +43,7 @@ interface PlannedShard {
   isPinned: boolean;
 }
 
-/**
- * Two nodes exchange shards if their amounts of data differ by more than this fraction of the
- * average amount.
- */
+/** Two nodes exchange shards if their data differs by more than this fraction of the average. */
 const toleratedDifference = 0.15;
 
 /** The planned places of all replicas, while `planBalance` improves them step by step. */

@@ -22,9 +22,7 @@ export interface ClusterMap {
   readonly featureLevel: FeatureLevel;
   /** Number of voters of each data shard. In a cluster with fewer nodes, every node has a voter. */
   readonly replicationFactor: number;
-  /**
-   * Number of tokens of a shard with weight 1. More tokens give a finer balance and a larger map.
-   */
+  /** Tokens of a shard with weight 1. More tokens give a finer balance and a larger map. */
   readonly tokensPerShard: number;
   readonly nodes: readonly NodeRecord[];
   /** All shards. The first is the meta shard, and the namespaces come last. */
@@ -66,10 +64,7 @@ export interface NodeRecord {
   readonly peerAddress: string;
   /** Address of the node's HTTP listener, as clients reach it: `host:port`. */
   readonly httpAddress: string;
-  /**
-   * Zone of the node. Nodes of one zone may fail together, so the replicas of a shard are spread
-   * over zones.
-   */
+  /** Nodes of one zone may fail together, so the replicas of a shard are spread over zones. */
   readonly zone: string;
   /** Machine of the node. Absent if it has the name of the node; see `machineOf`. */
   readonly machine?: string;
@@ -113,10 +108,7 @@ export interface ShardRecord extends TokenOwner, ShardReplicas {
 /** The nodes that should have the replicas of a shard. */
 export interface ShardReplicas {
   readonly id: ShardId;
-  /**
-   * Nodes of the voters. Never empty. The first node is the preferred leader; see
-   * `DesiredReplicas`.
-   */
+  /** Never empty. The first voter is the preferred leader; see `DesiredReplicas`. */
   readonly voters: readonly NodeId[];
   readonly learners: readonly NodeId[];
 }
@@ -144,14 +136,9 @@ export type MapChange =
   | { readonly type: "putNode"; readonly node: NodeRecord }
   /** Removes a node. Refused while a shard has a replica on the node. */
   | { readonly type: "removeNode"; readonly id: NodeId }
-  /**
-   * Changes which nodes should have the listed shards, usually to the result of `planPlacement`.
-   */
+  /** Sets the replicas of the listed shards, usually to the result of `planPlacement`. */
   | { readonly type: "setReplicas"; readonly replicas: readonly ShardReplicas[] }
-  /**
-   * Adds a shard, or replaces the shard with the same id. The meta shard refuses it; see
-   * `changeLiveMap`.
-   */
+  /** Adds a shard, or replaces the one with the same id. `changeLiveMap` refuses it. */
   | { readonly type: "putShard"; readonly shard: ShardRecord }
   /** Adds shards without tokens, with the next ids. Each is born on one of these nodes. */
   | { readonly type: "addShards"; readonly nodes: readonly NodeId[] }

@@ -189,10 +189,7 @@ function put<T extends NodeRecord | ShardRecord | ArchiverRecord>(
   return sortedById([...list.filter((other) => other.id !== item.id), item]);
 }
 
-/**
- * Sorts by number or by UTF-16 code units. Sorting by a locale could give another order on another
- * machine.
- */
+/** Sorts by number or by UTF-16 code units, because locales differ between machines. */
 function sortedById<T extends { readonly id: string | number }>(list: readonly T[]): readonly T[] {
   return list.toSorted((a, b) => (a.id < b.id ? -1 : 1));
 }

@@ -6,10 +6,7 @@ import { isNamespace, wrongNamespaceName } from "./namespaces.ts";
 import { isReader } from "./readers.ts";
 import { circle } from "./tokens.ts";
 
-/**
- * Limits of a valid map. They are far beyond useful sizes, but low enough that no map exhausts a
- * node.
- */
+/** Limits of a valid map: far beyond useful sizes, but too low for a map to exhaust a node. */
 export const mapLimits = {
   nodes: 256,
   dataShards: 4096,
@@ -71,7 +68,9 @@ function wrongArchivers({ archivers, featureLevel }: ClusterMap): string | null 
     [keepMs, intervalMs, feedBytes].every((it) => isCount(it, Number.MAX_SAFE_INTEGER)),
   );
   const ids = archivers.map(({ id }) => id);
-  return isValid && archivers.length > 0 ? wrongOrder("archiver", ids) : "the list of archivers is empty, or has a setting that is no positive integer";
+  return isValid && archivers.length > 0
+    ? wrongOrder("archiver", ids)
+    : "the list of archivers is empty, or has a setting that is no positive integer";
 }
 
 function wrongMachines({ nodes, featureLevel }: ClusterMap): string | null {
@@ -123,7 +122,12 @@ function wrongNodes(nodes: readonly NodeRecord[]): string | null {
     return `a cluster has 1 to ${mapLimits.nodes} nodes, not ${nodes.length}`;
   }
   const valuesOf = (field: "id" | "instanceId" | "peerAddress") => nodes.map((node) => node[field]);
-  return wrongOrder("node", valuesOf("id")) ?? firstOf(nodes, wrongNode) ?? repeated("instance id", valuesOf("instanceId")) ?? repeated("peer address", valuesOf("peerAddress"));
+  return (
+    wrongOrder("node", valuesOf("id")) ??
+    firstOf(nodes, wrongNode) ??
+    repeated("instance id", valuesOf("instanceId")) ??
+    repeated("peer address", valuesOf("peerAddress"))
+  );
 }
 
 function wrongNode(node: NodeRecord): string | null {
@@ -167,7 +171,9 @@ function wrongShards(map: ClusterMap): string | null {
   }
   const nodes = new Set<string>(map.nodes.map((node) => node.id));
   const ids = shards.map((shard) => shard.id);
-  return (wrongOrder("shard", ids) ?? firstOf(shards, (shard) => wrongShard(shard, nodes) ?? wrongLifecycle(shard))
+  return (
+    wrongOrder("shard", ids) ??
+    firstOf(shards, (shard) => wrongShard(shard, nodes) ?? wrongLifecycle(shard))
   );
 }
 

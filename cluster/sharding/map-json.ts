@@ -6,7 +6,6 @@ import type {
   ClusterMap,
   MapResult,
   NodeRecord,
-  NodeState,
   ShardRecord,
 } from "./cluster-map.ts";
 import { whatIsWrong } from "./map-check.ts";

@@ -23,8 +23,8 @@ export function namespaceNamed(
 }
 
 /**
- * Adds a namespace, or returns why not. If it replaces one that was never opened, it gets a new id, because the
- * first group may still exist on a node that is cut off.
+ * Adds a namespace, or returns why not. If it replaces one that was never opened, it gets a new id,
+ * because the first group may still exist on a node that is cut off.
  */
 export function withNewNamespace(
   map: ClusterMap,

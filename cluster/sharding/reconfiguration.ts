@@ -67,10 +67,7 @@ export const reconfigurationKinds = [
   "resize",
 ] as const;
 
-/**
- * A transfer as a part of a reconfiguration. It gets its arcs when it begins, so that the
- * reconfiguration stays small.
- */
+/** A transfer in a reconfiguration. It gets its arcs when it begins, to keep the plan small. */
 export interface TrackedTransfer extends PlannedTransfer {
   readonly state: MoveState;
 }
@@ -87,15 +84,11 @@ export interface MoveAttempt {
 
 /** The plan and the progress of a reconfiguration that adds or removes shards. */
 export interface RingWork {
-  /**
-   * Identifies the request to add shards, so that its repetition starts no second reconfiguration.
-   */
+  /** Identifies the request to add shards, so that repeating it starts nothing new. */
   readonly request: string | null;
   /** Number of shards to add. 0 for a removal. */
   readonly count: number;
-  /**
-   * The shard that leaves, or the new shards. These get their ids when the reconfiguration begins.
-   */
+  /** The shard that leaves, or the new shards, which get their ids when the work begins. */
   readonly shards: readonly ShardId[];
   /** Empty until the reconfiguration begins. */
   readonly transfers: readonly TrackedTransfer[];
@@ -143,10 +136,7 @@ export interface Reconfiguration {
   readonly resize?: Resize;
 }
 
-/**
- * A reconfiguration that adds or removes shards. Such reconfigurations run one at a time, in the
- * order of their ids.
- */
+/** A reconfiguration that adds or removes shards. These run one at a time, in order of id. */
 export type RingChange = Reconfiguration & { readonly ring: RingWork };
 
 /** Limits of the table of reconfigurations. */
@@ -192,9 +182,7 @@ export function cutOff(reconfiguration: RingChange): RingChange {
   return { ...reconfiguration, state: "cancelled", waiting: null, moves, ring };
 }
 
-/**
- * Returns the last active reconfiguration that changes the ring before the reconfiguration `id`.
- */
+/** Returns the last active reconfiguration of the ring whose id is below `id`. */
 export function ringChangeBefore(
   reconfigurations: readonly Reconfiguration[],
   id: number,
@@ -212,10 +200,7 @@ export function plannedTransfer(transfer: PlannedTransfer): TrackedTransfer {
   return { ...transfer, state: "planned" };
 }
 
-/**
- * Returns how far a reconfiguration has changed the ring. Includes what the present attempt has
- * copied.
- */
+/** Returns how far the ring has changed, including what the present attempt has copied. */
 export function progressOf({ transfers, attempt, keys, bytes }: RingWork) {
   const done = transfers.filter(({ state }) => state === "done");
   const shareOf = (some: readonly PlannedTransfer[]): number =>

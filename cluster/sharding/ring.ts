@@ -50,10 +50,7 @@ export class Ring {
     return this.#ownerAt(this.#indexOf(hashOf(key)));
   }
 
-  /**
-   * Returns the shard of all keys that begin with `prefix`. Returns null if they may be on several
-   * shards.
-   */
+  /** Returns the shard of all keys that begin with `prefix`, or null if there may be several. */
   shardOfPrefix(prefix: Uint8Array): ShardId | null {
     return tagOf(prefix) === null ? null : this.shardOf(prefix);
   }

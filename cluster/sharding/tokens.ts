@@ -112,10 +112,7 @@ function sizeOf(arcs: readonly Arc[]): number {
   return arcs.reduce((sum, arc) => sum + arc.to - arc.from, 0);
 }
 
-/**
- * Returns the donor that owns the most in relation to its weight. Of equal donors, returns the
- * first.
- */
+/** Returns the first of the donors that own the most in relation to their weight. */
 function heaviest(donors: readonly Donor[]): Donor {
   return donors.reduce((a, b) => (b.owned / b.weight > a.owned / a.weight ? b : a));
 }

@@ -103,9 +103,7 @@ export function certifiedNodes({ subjectAltName = "" }: X509Certificate): readon
   });
 }
 
-/**
- * Calls `read`. If it fails, throws an error with the name of the file and without OpenSSL's code.
- */
+/** Calls `read`. Its error is rethrown with the file's name and without OpenSSL's code. */
 function readPem<Value>(file: string, read: () => Value): Value {
   try {
     return read();

@@ -2,9 +2,7 @@ import { createHmac, timingSafeEqual } from "node:crypto";
 import { readFile } from "node:fs/promises";
 import { fileKindOf } from "../diagnosis/file-kind.ts";
 
-/**
- * Length of the random nonce that each end adds to a proof. It makes every proof valid only once.
- */
+/** Length of the random nonce that each end adds to a proof, so that it cannot be replayed. */
 export const nonceBytes = 32;
 /** Length of a proof, which is an HMAC-SHA-256. */
 export const proofBytes = 32;
@@ -39,10 +37,7 @@ export class ClusterSecret {
     this.#keys = keys;
   }
 
-  /**
-   * Reads the secrets from a file, one per line. Rejects with a message that never quotes the
-   * file's content.
-   */
+  /** Reads the secrets from a file, one per line. Errors never quote the file's content. */
   static async read(path: string): Promise<ClusterSecret> {
     let bytes: Buffer;
     try {

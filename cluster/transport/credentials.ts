@@ -1,3 +1,4 @@
+import type { Socket } from "node:net";
 import {
   ChannelCredentials,
   ServerCredentials,
@@ -5,9 +6,8 @@ import {
   type ChannelOptions,
   type experimental,
 } from "@grpc/grpc-js";
-import type { Socket } from "node:net";
-import { proveAsDialler, type ProofRoute, type SecretPolicy } from "./proof.ts";
 import { secureAsDialler, type TlsPolicy } from "./peer-tls.ts";
+import { proveAsDialler, type ProofRoute, type SecretPolicy } from "./proof.ts";
 import { endAfter } from "./socket-messages.ts";
 
 /**
@@ -17,10 +17,7 @@ import { endAfter } from "./socket-messages.ts";
 export interface PeerCredentials {
   readonly server: ServerCredentials;
   readonly channel: ChannelCredentials;
-  /**
-   * The secret that both ends of a connection prove before HTTP/2 begins. Null if they prove
-   * nothing.
-   */
+  /** The secret that both ends prove before HTTP/2 begins. Null if they prove nothing. */
   readonly secretPolicy: SecretPolicy | null;
   /** Rules for TLS. Null if this node uses none towards other nodes. */
   readonly tlsPolicy: TlsPolicy | null;
@@ -43,10 +40,7 @@ export function peerCredentials(
   };
 }
 
-/**
- * Channel credentials that encrypt each new connection and prove the cluster secret on it before
- * HTTP/2 begins.
- */
+/** Encrypts each new connection and proves the cluster secret on it, before HTTP/2 begins. */
 export class ProvingChannelCredentials extends ChannelCredentials {
   /** Called with each new TCP connection. */
   onSocket: (socket: Socket) => void = () => {};

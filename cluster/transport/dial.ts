@@ -20,10 +20,7 @@ export interface DialOptions {
 
 /** Callbacks for the result of `dial`. */
 export interface DialHandlers {
-  /**
-   * Called when the peer has accepted the handshake. `release` ends the call and closes its
-   * connection.
-   */
+  /** Called when the peer accepts the handshake. `release` ends the call and its connection. */
   onAccepted(
     call: ClientDuplexStream<Buffer, Buffer>,
     open: Open,

@@ -1,14 +1,15 @@
-import { requestKinds, responseStatuses } from "../multiraft/interfaces/transport.ts";
 import type { Halt } from "../halt.ts";
-import { mayKeepFrame } from "../multiraft/replica/kept-bytes.ts";
-import type {
-  ForwardRequest,
-  ForwardResponse,
-  Frame,
-  Leadership,
-  ShardDigest,
-  ShardMessage,
+import {
+  requestKinds,
+  responseStatuses,
+  type ForwardRequest,
+  type ForwardResponse,
+  type Frame,
+  type Leadership,
+  type ShardDigest,
+  type ShardMessage,
 } from "../multiraft/interfaces/transport.ts";
+import { mayKeepFrame } from "../multiraft/replica/slabs.ts";
 import { LogIndex, Revision, type ShardId } from "../types.ts";
 import {
   fromShardMessage,
@@ -34,9 +35,9 @@ export type StreamMessage =
   | { readonly type: "frame"; readonly frame: Frame }
   | { readonly type: "close"; readonly close: Close };
 
-// The position of a reason is its number in proto/peer.proto. An unknown one is read as `unspecified`.
+// The position of a reason is its number in proto/peer.proto. An unknown one is read as
+// `unspecified`.
 const closeReasons = ["unspecified", "stopping", "replaced", "not_a_peer", "bad_frame"] as const;
-
 
 interface WireFrame extends Pick<
   Frame,

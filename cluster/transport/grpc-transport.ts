@@ -27,11 +27,11 @@ import { connectionProblem, openClient, reasonOf } from "./dial.ts";
 import type { Close } from "./frame-codec.ts";
 import { openMetadata, readOpen, refusal } from "./handshake.ts";
 import { channelOptions, defaultLimits, type TransportLimits } from "./limits.ts";
-import { impersonation } from "./peer-tls.ts";
 import { PeerFinder } from "./peer-finder.ts";
 import { PeerLink } from "./peer-link.ts";
 import { PeerListener } from "./peer-listener.ts";
 import { peerMethods, type Open, type SnapshotPart, type SnapshotResult } from "./peer-proto.ts";
+import { impersonation } from "./peer-tls.ts";
 import { receiveSnapshot, sendSnapshot, TransportError } from "./snapshot-stream.ts";
 
 /**
@@ -331,9 +331,7 @@ export class GrpcTransport implements Transport {
     }
   }
 
-  /**
-   * Checks whether a caller is a peer of this node. Returns its link, or the reason to refuse it.
-   */
+  /** Returns the link of a caller that is a peer of this node, or the reason to refuse it. */
   #check(
     call: ServerDuplexStream<Buffer, Buffer> | ServerReadableStream<SnapshotPart, SnapshotResult>,
   ): { reason: null; open: Open; link: PeerLink } | { reason: string; open: null; link: null } {

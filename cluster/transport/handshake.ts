@@ -16,9 +16,7 @@ export function openMetadata(own: Hello, target: NodeId): Metadata {
   return metadata;
 }
 
-/**
- * Reads the peer's `Open` from the metadata of a call. Returns null if it is missing or invalid.
- */
+/** Reads the peer's `Open` from the metadata of a call. Null if it is missing or invalid. */
 export function readOpen(metadata: Metadata): Open | null {
   const value = metadata.get(openKey)[0];
   if (!Buffer.isBuffer(value)) {
@@ -48,10 +46,7 @@ export function outdated(theirs: Hello, latest: ProcessStart | undefined): strin
     : null;
 }
 
-/**
- * Returns the reason to refuse a peer that sent this `Open`, as a sentence. Null if the peer is
- * acceptable.
- */
+/** Returns the reason to refuse a peer that sent this `Open`, as a sentence, or null. */
 export function refusal(open: Open | null, own: Hello): string | null {
   if (open === null) {
     return "the handshake is not that of a Flotilla node";

@@ -29,10 +29,7 @@ export const defaultLimits = {
   snapshotStallMs: 30_000,
   probeTimeoutMs: 1_000,
   handshakeTimeoutMs: 2_000,
-  /**
-   * Maximum number of connections that have not proved the cluster secret yet. See
-   * peer-listener.ts.
-   */
+  /** Maximum number of connections that are not authenticated yet. See peer-listener.ts. */
   strangersMax: 1_000,
   /** Maximum number of all connections to the peer port. Must be larger than `strangersMax`. */
   acceptedMax: 1_500,
@@ -52,18 +49,14 @@ export const defaultLimits = {
    * that the peer's process is `gone`.
    */
   evidenceMs: 100,
-  /**
-   * Maximum time for sending the last message of a stream (a goodbye) before the connection is cut.
-   */
+  /** Maximum time for sending the goodbye of a stream before the connection is cut. */
   closeMs: 250,
 };
 
 /** Limits of the transport. Every queue, wait and retry is bounded by one of them. */
 export type TransportLimits = Readonly<typeof defaultLimits>;
 
-/**
- * Returns gRPC's own settings. They let each new channel open a connection of its own.
- */
+/** Returns gRPC's own settings. They let each new channel open a connection of its own. */
 export function channelOptions(limits: TransportLimits): ChannelOptions {
   return {
     "grpc.keepalive_time_ms": limits.keepaliveMs,

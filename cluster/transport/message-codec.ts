@@ -1,6 +1,6 @@
 import { assert } from "../assert.ts";
-import { payloadSlabs, uncopiedBytesMin } from "../multiraft/replica/kept-bytes.ts";
 import type { ShardMessage } from "../multiraft/interfaces/transport.ts";
+import { payloadSlabs, uncopiedBytesMin } from "../multiraft/replica/slabs.ts";
 import type { AppendEntries, AppendEntriesResponse, Message } from "../raft/message.ts";
 import {
   LogIndex,
@@ -11,8 +11,15 @@ import {
   type ShardId,
   type SnapshotMetadata,
 } from "../types.ts";
-import { required, toBytes, toNodeId, toNumber, WireError } from "./wire.ts";
-import type { Decoded, Uint64 } from "./wire.ts";
+import {
+  required,
+  toBytes,
+  toNodeId,
+  toNumber,
+  WireError,
+  type Decoded,
+  type Uint64,
+} from "./wire.ts";
 
 /** Sender and receiver of all Raft messages on a stream. The messages do not repeat these ids. */
 export interface MessageRoute {

@@ -17,8 +17,8 @@ import { outdated, refusal, startOf } from "./handshake.ts";
 import type { TransportLimits } from "./limits.ts";
 import type { PeerFinder } from "./peer-finder.ts";
 import type { Open } from "./peer-proto.ts";
-import type { ProbeResult } from "./probe.ts";
 import { PeerStream, type StreamEnd, type StreamCall } from "./peer-stream.ts";
+import type { ProbeResult } from "./probe.ts";
 import { findStall } from "./stall-check.ts";
 
 /** Options of the link to one peer. */
@@ -42,10 +42,7 @@ export interface PeerLinkOptions {
  */
 const quickPausesMs = [0, 10, 30, 60];
 
-/**
- * First frame of the dialler, which is empty. It confirms that the dialler accepts the answer to
- * its handshake.
- */
+/** The dialler's first frame. It is empty, and confirms the answer to its handshake. */
 const confirmation = Buffer.alloc(0);
 
 /** Evidence about a broken connection, kept until the next connection. */
@@ -93,14 +90,15 @@ export class PeerLink {
    * different problems. Each problem is reported only when it changes at its address.
    */
   readonly #problems = new Map<string, string>();
-  #sentFrames = 0;
-  #sentBytes = 0;
-  #receivedFrames = 0;
-  #receivedBytes = 0;
-  #droppedFrames = 0;
   #connections = 0;
-  readonly #counts = { sentFrames: 0, sentBytes: 0, receivedFrames: 0, receivedBytes: 0, droppedFrames: 0, breaks: 0 };
-  #breaks = 0;
+  readonly #counts = {
+    sentFrames: 0,
+    sentBytes: 0,
+    receivedFrames: 0,
+    receivedBytes: 0,
+    droppedFrames: 0,
+    breaks: 0,
+  };
 
   constructor(options: PeerLinkOptions) {
     this.#options = options;
@@ -160,14 +158,14 @@ export class PeerLink {
   send(frame: Frame): boolean {
     const stream = this.#stream;
     if (stream === null) {
-      this.#droppedFrames++;
+      this.#counts.droppedFrames++;
       return false;
     }
     const bytes = encodeFrame(frame, { from: this.#ownId, to: this.#id });
     if (bytes.length > this.#options.limits.frameBytesMax) {
       const parts = splitFrame(frame);
       if (parts === null) {
-        this.#droppedFrames++;
+        this.#counts.droppedFrames++;
         return false;
       }
       const [first, second] = parts;
@@ -175,11 +173,11 @@ export class PeerLink {
       return this.send(second) || isFirstSent;
     }
     if (!stream.send(bytes)) {
-      this.#droppedFrames++;
+      this.#counts.droppedFrames++;
       return false;
     }
-    this.#sentFrames++;
-    this.#sentBytes += bytes.length;
+    this.#counts.sentFrames++;
+    this.#counts.sentBytes += bytes.length;
     return true;
   }
 
@@ -267,14 +265,8 @@ export class PeerLink {
       address: this.#address,
       isConnected: this.isConnected,
       queuedBytes: this.queuedBytes,
-      sentFrames: this.#sentFrames,
-      sentBytes: this.#sentBytes,
-      receivedFrames: this.#receivedFrames,
-      receivedBytes: this.#receivedBytes,
-      droppedFrames: this.#droppedFrames,
       ...this.#counts,
       reconnects: Math.max(0, this.#connections - 1),
-      breaks: this.#breaks,
       featureLevel: this.#stream?.theirs.featureLevel ?? null,
       loyaltyMs: this.#stream?.theirs.loyaltyMs ?? null,
       start: this.#stream === null ? undefined : startOf(this.#stream.theirs),
@@ -314,7 +306,9 @@ export class PeerLink {
     this.#problem = null;
     this.#problems.clear();
     this.#connections++;
-    this.#breaks += Number(this.#starts.get(theirs.instanceId)?.incarnation === theirs.incarnation);
+    this.#counts.breaks += Number(
+      this.#starts.get(theirs.instanceId)?.incarnation === theirs.incarnation,
+    );
     this.#starts.set(theirs.instanceId, startOf(theirs));
     const stream: PeerStream = new PeerStream({
       call,
@@ -325,8 +319,8 @@ export class PeerLink {
       release,
       onFrame: (frame, bytes) => {
         if (this.#stream === stream) {
-          this.#receivedFrames++;
-          this.#receivedBytes += bytes;
+          this.#counts.receivedFrames++;
+          this.#counts.receivedBytes += bytes;
           this.#options.onFrame(frame);
         }
       },
@@ -340,10 +334,7 @@ export class PeerLink {
     this.#options.onConnected();
   }
 
-  /**
-   * Closes the old stream because a new one replaces it, and reports its end if that has not been
-   * reported yet.
-   */
+  /** Closes a stream that a new one replaces, and reports its end unless that was done. */
   #replaceStream(theirs: Hello): void {
     const old = this.#stream;
     if (old !== null) {

@@ -1,8 +1,8 @@
 import { createServer, type Server, type Socket } from "node:net";
 import type { TransportLimits } from "./limits.ts";
-import { ProofError, proveAsAcceptor, type SecretPolicy } from "./proof.ts";
-import { parseAddress } from "./probe.ts";
 import { TlsAcceptor, type TlsPolicy } from "./peer-tls.ts";
+import { parseAddress } from "./probe.ts";
+import { ProofError, proveAsAcceptor, type SecretPolicy } from "./proof.ts";
 import { endAfter } from "./socket-messages.ts";
 
 /** Options of the listener for connections from other nodes. */

@@ -12,13 +12,19 @@ import type {
 } from "../multiraft/interfaces/transport.ts";
 import { type NodeId, ShardId } from "../types.ts";
 import { toSnapshot, type WireSnapshot } from "./message-codec.ts";
-import { protoPath, required, toBytes, toNodeId, toNumber, WireError, wireType } from "./wire.ts";
-import type { Decoded, Uint64 } from "./wire.ts";
+import {
+  protoPath,
+  required,
+  toBytes,
+  toNodeId,
+  toNumber,
+  WireError,
+  wireType,
+  type Decoded,
+  type Uint64,
+} from "./wire.ts";
 
-/**
- * Handshake of a Stream or Snapshot call: the identity of the sender, and the id of the node that
- * it wants to reach.
- */
+/** Handshake of a Stream or Snapshot call: who is calling, and which node it wants to reach. */
 export interface Open {
   readonly hello: Hello;
   readonly target: string;

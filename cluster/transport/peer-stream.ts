@@ -38,10 +38,7 @@ export interface PeerStreamOptions {
   readonly release: () => void;
 }
 
-/**
- * An open stream between this process and one process of the peer. The queue of outgoing frames is
- * limited in bytes.
- */
+/** An open stream to one process of a peer. Its queue of outgoing frames is limited in bytes. */
 export class PeerStream {
   readonly theirs: Hello;
   readonly socket: Socket | null;

@@ -24,9 +24,7 @@ export type ProbeResult =
   | "unresolved"
   | "silent";
 
-/**
- * Splits `host:port`. IPv6 addresses must be in brackets. Returns null if the address is malformed.
- */
+/** Splits `host:port`, or returns null if it is malformed. IPv6 addresses need brackets. */
 export function parseAddress(address: string): { host: string; port: number } | null {
   const match = /^(?:\[([0-9a-fA-F:.%]+)\]|([^:\s[\]]+)):(\d{1,5})$/.exec(address);
   const host = match?.[1] ?? match?.[2];

@@ -13,10 +13,7 @@ export const greeting = Buffer.from("flotilla");
 /** Rules for proving the cluster secret. */
 export interface SecretPolicy {
   readonly secret: ClusterSecret;
-  /**
-   * Whether a node that does not prove the secret is refused. False while operators introduce the
-   * secret.
-   */
+  /** Whether a node without a proof is refused. False while operators introduce the secret. */
   readonly isRequired: boolean;
 }
 

@@ -89,10 +89,7 @@ export interface ReceiveSnapshotOptions {
   readonly handle: (header: SnapshotHeader, chunks: AsyncIterable<Uint8Array>) => Promise<number>;
 }
 
-/**
- * Receives one snapshot from a sender that has been checked. Answers the call even if the transfer
- * fails.
- */
+/** Receives one snapshot from a verified sender. Answers the call even if the transfer fails. */
 export async function receiveSnapshot(options: ReceiveSnapshotOptions): Promise<void> {
   const { call, answer, limits, signal, handle } = options;
   const giveUp = (why: string) => call.destroy(new TransportError(why));

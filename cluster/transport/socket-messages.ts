@@ -3,10 +3,7 @@ import type { Socket } from "node:net";
 const messageBytesMax = 255;
 const peekStepMs = 50;
 
-/**
- * Runs `talk`, which exchanges messages on a socket. Closes the socket if `talk` takes longer than
- * `timeoutMs`.
- */
+/** Runs `talk`, which exchanges messages on a socket. Closes the socket after `timeoutMs`. */
 export async function endAfter<Result>(
   timeoutMs: number,
   socket: Socket,
@@ -22,10 +19,7 @@ export async function endAfter<Result>(
   }
 }
 
-/**
- * Encodes a message: one byte for the length, followed by the parts, which have at most 255 bytes
- * together.
- */
+/** Encodes a message: one byte for the length, and then at most 255 bytes of the parts. */
 export function message(...parts: readonly Uint8Array[]): Buffer {
   const bytes = Buffer.concat([Buffer.of(0), ...parts]).subarray(0, 1 + messageBytesMax);
   bytes[0] = bytes.length - 1;

@@ -1,7 +1,7 @@
 import type { Socket } from "node:net";
 import { setImmediate as afterInput, setTimeout as delay } from "node:timers/promises";
-import type { PeerFinder } from "./peer-finder.ts";
 import type { TransportLimits } from "./limits.ts";
+import type { PeerFinder } from "./peer-finder.ts";
 
 /**
  * Number of probes that a peer must answer while its connection stays silent. A busy or resumed

@@ -1,9 +1,13 @@
 import { frameBytesAt, isFailure, lengthBytes } from "./records/records.ts";
 
-/** The manifest's name in a backup that lacks damaged keys, so that it does not count as complete. */
+/** The manifest's name if a backup lacks damaged keys, so that it does not count as complete. */
 export const partialManifestFile = "manifest.partial.json";
 
-/** Lets a backup of a damaged cluster be stored. Its stream has a failure frame just before `end`, so that ordinary readers refuse it. This removes that frame and passes its text to `onLoss`. Other streams are unchanged. */
+/**
+ * Lets a backup of a damaged cluster be stored. Its stream has a failure frame just before `end`,
+ * so that ordinary readers refuse it. This removes that frame and passes its text to `onLoss`.
+ * Other streams are unchanged.
+ */
 export async function* acceptingLoss(
   stream: AsyncIterable<Uint8Array>,
   onLoss: (sentences: string) => void,

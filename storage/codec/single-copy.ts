@@ -1,5 +1,5 @@
 import { Buffer } from "node:buffer";
-import { uncopiedBytesMin } from "../../cluster/multiraft/replica/kept-bytes.ts";
+import { uncopiedBytesMin } from "../../cluster/multiraft/replica/slabs.ts";
 import { ByteWriter } from "./wire-codec.ts";
 
 /** Size from which copying a field twice costs more than keeping it aside. */

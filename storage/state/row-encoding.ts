@@ -1,4 +1,4 @@
-import { Slabs } from "../../cluster/multiraft/replica/kept-bytes.ts";
+import { Slabs } from "../../cluster/multiraft/replica/slabs.ts";
 import { ByteWriter } from "../codec/wire-codec.ts";
 import { crc32c, sealBytes, sealInPlace } from "../disk/checksum.ts";
 import { statePrefixBytes } from "../disk/keys.ts";

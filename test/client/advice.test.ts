@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { createServer } from "node:http";
 import { test, type TestContext } from "node:test";
-import { shardNames } from "../../cluster/health/text.ts";
+import { shardNames } from "../../cluster/health/format.ts";
 import { ShardId } from "../../cluster/types.ts";
 import { shardNames as serverShardNames } from "../../server/control/recovery/census/last-copy.ts";
 import { newestFeatureLevel } from "../../cluster/feature-level.ts";

@@ -5,7 +5,7 @@ import { newestFeatureLevel } from "../../cluster/feature-level.ts";
 import { factsOf } from "../../client/cli/health/earlier-releases.ts";
 import { rules } from "../../cluster/health/findings.ts";
 import type { FindingRule } from "../../cluster/health/rule.ts";
-import type { HealthEvidence, NodeFacts } from "../../cluster/health/state.ts";
+import type { HealthEvidence, NodeFacts } from "../../cluster/health/evidence.ts";
 import { judge, severityOf } from "../../cluster/health/verdict.ts";
 import { clusterBodyOf } from "../../cluster/health/cluster-body.ts";
 import {

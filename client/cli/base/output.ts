@@ -1,7 +1,7 @@
 import { isUtf8 } from "node:buffer";
 import { fstatSync, writeSync } from "node:fs";
 import { styleText } from "node:util";
-import { sizeText, timeText } from "../../../cluster/health/text.ts";
+import { sizeText, timeText } from "../../../cluster/health/format.ts";
 import type { Entry, Key } from "../../base/values.ts";
 import type { ConnectionState } from "../../connection/connection-state.ts";
 import { largeJson } from "../../connection/http/large-headers.ts";

@@ -3,7 +3,7 @@ import {
   type ClusterState,
   type HealthEvidence,
   type NodeFacts,
-} from "../../../cluster/health/state.ts";
+} from "../../../cluster/health/evidence.ts";
 import { decodeUtf8 } from "../../base/values.ts";
 import { ClusterAdmin } from "../../calls/admin/cluster-admin.ts";
 import { hasEnded } from "../../calls/admin/cluster-jobs.ts";

@@ -1,4 +1,4 @@
-import type { ClusterState, HealthEvidence } from "../../../cluster/health/state.ts";
+import type { ClusterState, HealthEvidence } from "../../../cluster/health/evidence.ts";
 import { judge, verdictOf, type Finding, type Verdict } from "../../../cluster/health/verdict.ts";
 import { badLinkCounts, unreachedBy, type ReportedView } from "../../../cluster/health/views.ts";
 import { healthOf, healthPath, type ClusterHealth } from "../../calls/admin/health.ts";

@@ -1,4 +1,4 @@
-import type { ClusterState, ReportedLoad } from "../../../cluster/health/state.ts";
+import type { ClusterState, ReportedLoad } from "../../../cluster/health/evidence.ts";
 import {
   bestFirst,
   combine,

@@ -5,7 +5,7 @@ import {
   supports,
   type ClusterState,
   type ReportedNode,
-} from "../../../cluster/health/state.ts";
+} from "../../../cluster/health/evidence.ts";
 import { FlotillaError } from "../../base/errors.ts";
 import { now, sleep } from "../../base/time.ts";
 import type { BackupStatus } from "../../calls/admin/backups.ts";

@@ -1,4 +1,4 @@
-import type { ClusterState, ReportedNode } from "../../../cluster/health/state.ts";
+import type { ClusterState, ReportedNode } from "../../../cluster/health/evidence.ts";
 import { after } from "../../base/time.ts";
 import type { Input } from "../base/input.ts";
 import { bold, formatOf, mark, sizeText, tableText, write } from "../base/output.ts";

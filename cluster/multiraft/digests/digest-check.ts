@@ -1,8 +1,7 @@
 import { eraOf } from "../../raft/force.ts";
 import { isLearner } from "../../raft/membership.ts";
 import type { Message } from "../../raft/message.ts";
-import { LogIndex, type NodeId, type ShardId } from "../../types.ts";
-import type { MultiRaftOptions } from "../interfaces/options.ts";
+import { LogIndex, type NodeId } from "../../types.ts";
 import type { ShardDigest } from "../interfaces/transport.ts";
 import { bestSuccessor } from "../leadership/successors.ts";
 import type { GroupsHost } from "../peers/groups-host.ts";
@@ -29,7 +28,7 @@ export interface DigestCheckHost extends GroupsHost {
   quarantine(replica: Replica): void;
 }
 
-/** Number of election timeouts that a wrong replica waits for another voter before it serves again. */
+/** Election timeouts that a wrong replica waits for another voter before it serves again. */
 const takeoverTimeouts = 3;
 
 /**
@@ -37,13 +36,12 @@ const takeoverTimeouts = 3;
  * serving clients at once, hands over its leadership, and starts again in quarantine. The
  * comparison itself is in state-comparison.ts. A damaged replica also stops serving and leading if
  * another voter can take over, but it keeps its data until the node repairs its files. So does a
- * replica whose rows do not match its digest, until it is a learner, and so does a halted one; see wrong-rows.ts.
+ * replica whose rows do not match its digest, until it is a learner, and so does a halted one; see
+ * wrong-rows.ts.
  */
 export class DigestCheck {
   readonly #host: DigestCheckHost;
-  /**
-   * Replicas that are being taken out of service, with the number of ticks since this has begun.
-   */
+  /** Replicas that are being taken out of service, with the ticks since that began. */
   readonly #retiring = new Map<Replica, number>();
   /** For each wrong replica, the number of ticks in which no other voter could serve the shard. */
   readonly #ticksWithoutTakeover = new WeakMap<Replica, number>();
@@ -127,7 +125,10 @@ export class DigestCheck {
     }
   }
 
-  /** Returns whether a voter that is not known to be wrong leads, or may lead soon. The wait has a limit, because a voter that needs a snapshot never will. */
+  /**
+   * Returns whether a voter that is not known to be wrong leads, or may lead soon. The wait has a
+   * limit, because a voter that needs a snapshot never will.
+   */
   #expectsTakeover(replica: Replica, elapsedTicks: number): boolean {
     const { raft, wrongMembers } = replica;
     const { peers, options } = this.#host;
@@ -280,7 +281,8 @@ export class DigestCheck {
         this.#handOver(replica);
         continue;
       }
-      // Wait for a commit of the present leader. Until then, the others may differ because they lost entries.
+      // Wait for a commit of the present leader. Until then, the others may differ because they
+      // lost entries.
       if (isHere && !replica.hasCommittedInTerm) {
         continue;
       }

@@ -10,7 +10,8 @@ import type { MemberHalt } from "../replica/wrong-members.ts";
  * A replica whose rows do not match its digest must be replaced. But several replicas of a shard
  * can be wrong at once, even all. If each deleted its data by itself, the shard could lose its
  * majority. So a wrong replica only reports itself. A leader whose own rows are verified makes it a
- * learner, one voter at a time, and only a learner deletes its data. A halted replica is replaced in the same way, if the leader has applied the entry at which it has halted.
+ * learner, one voter at a time, and only a learner deletes its data. A halted replica is replaced
+ * in the same way, if the leader has applied the entry at which it has halted.
  */
 
 const reportPrefix = "wrong rows on ";
@@ -25,7 +26,11 @@ export function hasWrongRows({ machine }: Replica): boolean {
   return typeof machine.rows?.mismatch === "string";
 }
 
-/** Returns the report that a wrong or halted replica sends in place of a digest. Releases up to 0.5.0 treat it as a digest that differs from all others, and release 0.6.0 treats a halt as wrong rows. */
+/**
+ * Returns the report that a wrong or halted replica sends in place of a digest. Releases up to
+ * 0.5.0 treat it as a digest that differs from all others, and release 0.6.0 treats a halt as wrong
+ * rows.
+ */
 export function reportOf(replica: Replica): DigestAtIndex {
   const { machine, raft } = replica;
   if (replica.halt === null) {

@@ -32,10 +32,7 @@ export interface MultiRaftOptions {
   readonly revisionJumpOf?: (shard: ShardId) => RevisionJump;
   readonly openStateMachine: OpenStateMachine;
   readonly transport: Transport;
-  /**
-   * Encodes the commands of one entry as its payload. `floor` is the largest revision that the node
-   * knows.
-   */
+  /** Encodes the commands of one entry. `floor` is the largest revision that the node knows. */
   readonly encodePayload: (
     floor: Revision,
     commands: readonly Uint8Array[],
@@ -73,7 +70,7 @@ export interface MultiRaftOptions {
   readonly events: MultiRaftEvents;
 }
 
-/** How a leader raises revisions: the new floor, and commands that it proposes before all others. */
+/** How a leader raises revisions: the new floor, and the commands that it proposes first. */
 export interface RevisionJump {
   readonly floor: Revision;
   readonly commands: readonly Uint8Array[];
@@ -87,10 +84,7 @@ export interface ProposalLimits {
    */
   readonly queuedCommandsMax: number;
   readonly queuedBytesMax: number;
-  /**
-   * Maximum number and total size of the commands in one log entry. A larger command gets an entry
-   * of its own.
-   */
+  /** Limits of the commands in one log entry. A larger command gets an entry of its own. */
   readonly entryCommandsMax: number;
   readonly entryBytesMax: number;
 }
@@ -104,17 +98,14 @@ export interface MultiRaftLimits extends ProposalLimits {
    * refused with the error `overloaded`.
    */
   readonly queuedReadsMax: number;
-  /**
-   * Time after which the leader is asked again to confirm reads, because the request or its answer
-   * may be lost.
-   */
+  /** Time after which the leader is asked again to confirm reads, in case a message was lost. */
   readonly readRetryMs: number;
   /**
    * Maximum time that a read on a follower waits until the local state has all entries that the
    * read must see. After that, the leader must serve the read.
    */
   readonly readPatienceMs: number;
-  /** Maximum time that a heavy command waits for a turn with enough budget. It is refused afterwards. */
+  /** Time after which a heavy command that still waits for a turn is refused. */
   readonly heavyPatienceMs: number;
   /**
    * Limits for the applied log entries that are kept for followers that are slightly behind:
@@ -146,14 +137,9 @@ export interface MultiRaftLimits extends ProposalLimits {
   readonly stuckWriteMs: number;
   /** Number of ticks without work after which a leader makes its group idle. */
   readonly quiesceTicks: number;
-  /**
-   * Number of ticks without a frame after which a peer counts as silent. Its idle groups are then
-   * woken.
-   */
+  /** Ticks without a frame after which a peer counts as silent, and its idle groups wake. */
   readonly silentPeerTicks: number;
-  /**
-   * Number of ticks between two checks in which a leader compares its group with the cluster map.
-   */
+  /** Interval at which a leader compares the members of its group with the cluster map. */
   readonly superviseTicks: number;
   /** Number of ticks for which a reason to move leaderships must last before they move. */
   readonly rebalanceTicks: number;

@@ -29,10 +29,7 @@ export interface StateMachine<
   /** Index of the last applied entry. */
   readonly appliedIndex: LogIndex;
   readonly revision: Revision;
-  /**
-   * Digest of the state at `appliedIndex`, as 16 hex digits. At the same index, it is equal on all
-   * replicas.
-   */
+  /** Digest of the state at `appliedIndex`, as 16 hex digits. It is equal on all replicas. */
   readonly digest: string;
   /** Says whether the stored rows match `digest`. Absent if the state has no rows on a disk. */
   readonly rows?: RowVerdict;
@@ -58,9 +55,7 @@ export interface StateMachine<
   flush?(): void;
   /** Adds all changes since the last `stage` to the batch, together with the applied index. */
   stage(batch: StateBatch): void;
-  /**
-   * Called when the batch of the last `stage` is on disk. The overlay no longer needs its changes.
-   */
+  /** Called when the batch of the last `stage` is on disk, so the overlay can drop it. */
   onDurable(): void;
   /** Whether there are changes that are in no batch yet. */
   readonly isDirty: boolean;
@@ -73,9 +68,7 @@ export interface StateMachine<
   dueCommands(limit: number, term: Term, scope?: DueScope): readonly Uint8Array[];
   /** Whether `dueCommands` has left commands that it returns only with the scope `all`. */
   readonly hasBacklog?: boolean;
-  /**
-   * Returns a consistent view of the durable state, with its metadata. The caller must close it.
-   */
+  /** Returns a consistent view of the durable state. The caller must close it. */
   snapshot(): SnapshotReader;
   /**
    * Starts to receive a snapshot of another replica. Its data is stored separately from the current
@@ -136,10 +129,7 @@ export interface SnapshotReader {
   close(): Promise<void>;
 }
 
-/**
- * Receives the data of a snapshot. Until it is installed, the data is invisible, and a crash
- * discards it.
- */
+/** Receives a snapshot. Until it is installed, it is invisible, and a crash discards it. */
 export interface SnapshotWriter {
   /**
    * Adds the next chunk. The data may be split at any position. Rejects with a typed error if it is

@@ -81,10 +81,7 @@ export interface TurnBatch {
    * called once per shard and batch.
    */
   append(shard: ShardId, entries: readonly Entry[]): void;
-  /**
-   * Writes again the entries that `LogStore.outdated` has returned, unchanged. Must be called after
-   * `append`.
-   */
+  /** Rewrites the entries that `LogStore.outdated` has returned. Must follow `append`. */
   repeat(shard: ShardId, entries: readonly Entry[]): void;
   /**
    * Removes all entries up to and including `index`. `term` is the term of the entry at `index`.
@@ -101,10 +98,7 @@ export interface TurnBatch {
   readonly isEmpty: boolean;
   /** Number of appended entries, for metrics. */
   readonly entryCount: number;
-  /**
-   * Resolves when the batch is synced to disk. Rejects if it was not written; the store has then
-   * stopped.
-   */
+  /** Resolves when the batch is synced to disk. If it rejects, the store has stopped. */
   write(): Promise<void>;
 }
 

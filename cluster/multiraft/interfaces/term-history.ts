@@ -3,7 +3,7 @@ import type { Raft } from "../../raft/raft.ts";
 import { type Entry, LogIndex, type ShardId } from "../../types.ts";
 import type { RecoveredShard } from "./store.ts";
 
-/** Identifies an entry. By Raft's log matching property, it also identifies all entries before it. */
+/** Identifies an entry and, by Raft's log matching property, all entries before it. */
 export interface EntryId {
   readonly index: number;
   readonly term: number;
@@ -99,7 +99,10 @@ export class TermHistory {
     return this.#idOf(this.#raft.commitIndex);
   }
 
-  /** The last committed entry that may contain a client's write. This replica must not be replaced from a log that lacks it. */
+  /**
+   * The last committed entry that may contain a client's write. This replica must not be replaced
+   * from a log that lacks it.
+   */
   get lastToKeep(): EntryId {
     const raft = this.#raft;
     let index = raft.commitIndex;
@@ -109,7 +112,10 @@ export class TermHistory {
     return this.#lost ?? this.#idOf(index);
   }
 
-  /** Returns whether following a leader with this log would lose committed writes. A log of a later era does not count, because an operator has accepted that loss. */
+  /**
+   * Returns whether following a leader with this log would lose committed writes. A log of a later
+   * era does not count, because an operator has accepted that loss.
+   */
   wouldLoseTo(outline: LogOutline): boolean {
     const { lastToKeep } = this;
     return eraOf(outline.last.term) <= eraOf(lastToKeep.term) && lacks(outline, lastToKeep);
@@ -174,7 +180,10 @@ export class TermHistory {
   }
 }
 
-/** Drops the oldest starts above the limit. Starts that follow skipped terms are dropped last, because logs diverge at an election after an outage. */
+/**
+ * Drops the oldest starts above the limit. Starts that follow skipped terms are dropped last,
+ * because logs diverge at an election after an outage.
+ */
 function bounded(starts: TermStart[]): readonly TermStart[] {
   while (starts.length > startsMax) {
     const ordinary = starts.findIndex(({ term, previousTerm }) => term === previousTerm + 1);

@@ -17,14 +17,9 @@ export class ReceiverBusy extends Error {
  * same contract tests.
  */
 export interface Transport {
-  /**
-   * Starts to listen and to connect to peers. Handlers are called on the event loop, one at a time.
-   */
+  /** Starts to listen and to connect to peers. */
   start(handlers: TransportHandlers): Promise<void>;
-  /**
-   * Closes all streams and stops listening. Idempotent. After it has resolved, nothing is
-   * delivered.
-   */
+  /** Closes all streams and stops listening. Nothing is delivered afterwards. Idempotent. */
   stop(): Promise<void>;
   /**
    * Sets the peers and their addresses. Disconnects peers that are no longer in the list, or that
@@ -65,10 +60,7 @@ export interface Transport {
   queuedBytes(to: NodeId): number;
 }
 
-/**
- * Handlers for the events of a transport. They are called on the event loop, one at a time, and
- * must not throw.
- */
+/** Handlers of a transport. They run on the event loop, one at a time, and must not throw. */
 export interface TransportHandlers {
   onFrame(from: NodeId, frame: Frame): void;
   /**
@@ -94,15 +86,9 @@ export interface TransportHandlers {
 /** A node to connect to. */
 export interface Peer {
   readonly id: NodeId;
-  /**
-   * `host:port` of the peer's gRPC listener. The host name is resolved again for each attempt to
-   * connect.
-   */
+  /** `host:port` of the peer's gRPC listener. Each attempt to connect resolves it again. */
   readonly address: string;
-  /**
-   * Further addresses at which the peer may be reachable. Attempts to connect use all addresses in
-   * turn.
-   */
+  /** Further addresses of the peer. Attempts to connect use all addresses in turn. */
   readonly otherAddresses?: readonly string[];
 }
 
@@ -113,10 +99,7 @@ export interface Hello {
   readonly instanceId: string;
   /** Null before the cluster exists. */
   readonly clusterId: string | null;
-  /**
-   * Instance ids of the nodes that founded the cluster, by node id. Empty before the cluster
-   * exists.
-   */
+  /** Instance ids of the cluster's founders, by node id. Empty before the cluster exists. */
   readonly founders: ReadonlyMap<NodeId, string>;
   /**
    * Number that grows each time that a process starts on this data directory. Frames of an earlier
@@ -196,10 +179,7 @@ export interface HelloResponse {
    * sender, as a sentence. Null if there is none.
    */
   readonly objection: string | null;
-  /**
-   * Entry for the sender's node id in the answering node's cluster map. Null if that node has no
-   * map.
-   */
+  /** Entry for the sender's node id in the answering node's map. Null if it has no map. */
   readonly record: RecordedInstance | null;
   /**
    * Peer addresses of all nodes in the answering node's cluster map. Empty if that node has no map,
@@ -243,10 +223,7 @@ export interface RecordedInstance {
   readonly instanceId: string | null;
   /** Whether the answering node is connected to that instance now. */
   readonly isConnected: boolean;
-  /**
-   * Whether the answering node is connected to that instance and has recently received a frame from
-   * it.
-   */
+  /** Like `isConnected`, but also requires a recent frame from that instance. */
   readonly isReachable: boolean;
 }
 
@@ -323,10 +300,7 @@ export interface Leadership {
 /** Digest of the sender's replica of a shard. See state-comparison.ts. */
 export interface ShardDigest {
   readonly shard: ShardId;
-  /**
-   * Index of the last entry that the replica has applied. 0 if the replica is empty and waits for
-   * its leader.
-   */
+  /** Index of the last applied entry. 0 if the replica is empty and waits for its leader. */
   readonly index: LogIndex;
   /** Digest of the state, see `StateMachine.digest`. Empty if `index` is 0. */
   readonly digest: string;
@@ -335,10 +309,32 @@ export interface ShardDigest {
 }
 
 /** The kinds of forwarded requests. The position of each is its number in proto/peer.proto. */
-export const requestKinds = ["write", "read", "watch", "trace", "load", "groups", "choose", "backup", "recover", "feed", "archive", "history", "event"] as const;
+export const requestKinds = [
+  "write",
+  "read",
+  "watch",
+  "trace",
+  "load",
+  "groups",
+  "choose",
+  "backup",
+  "recover",
+  "feed",
+  "archive",
+  "history",
+  "event",
+] as const;
 
 /** The results of forwarded requests. The position of each is its number in proto/peer.proto. */
-export const responseStatuses = ["ok", "not_leader", "overloaded", "wrong_epoch", "not_ready", "unknown", "forbidden"] as const;
+export const responseStatuses = [
+  "ok",
+  "not_leader",
+  "overloaded",
+  "wrong_epoch",
+  "not_ready",
+  "unknown",
+  "forbidden",
+] as const;
 
 /** Operation of a client that is forwarded to a replica that can execute it. */
 export interface ForwardRequest {
@@ -399,10 +395,7 @@ export interface ForwardResponse {
   readonly payload: Uint8Array;
   /** Leader of the shard, as far as the answering node knows. Null if it knows none. */
   readonly leader: NodeId | null;
-  /**
-   * Revision for the client's session token. Later reads of the session must not see an older
-   * state.
-   */
+  /** Revision for the client's session token. Its later reads must not see an older state. */
   readonly revision: Revision;
   /** Age of the state that a stale read has seen. Absent if it is current, Infinity if unknown. */
   readonly stalenessMs?: number;
@@ -411,10 +404,7 @@ export interface ForwardResponse {
 /** Describes the snapshot that follows, and its sender. */
 export interface SnapshotHeader {
   readonly shard: ShardId;
-  /**
-   * Term of the leader that sends the snapshot. A receiver that knows a newer term refuses the
-   * snapshot.
-   */
+  /** Term of the sending leader. A receiver that knows a newer term refuses the snapshot. */
   readonly term: number;
   readonly snapshot: SnapshotMetadata;
   /** Epoch of the sender's cluster map. A receiver with an older map refuses the snapshot. */

@@ -2,7 +2,7 @@ import type { NodeId } from "../../types.ts";
 import type { DesiredReplicas } from "../interfaces/desired-replicas.ts";
 import type { GroupsHost } from "../peers/groups-host.ts";
 import type { Replica } from "../replica/replica.ts";
-import type { IdleGroups } from "./sleep.ts";
+import type { IdleGroups } from "./idle-groups.ts";
 
 /**
  * Decides when the replicas of this node campaign. The voters of a group do so in a fixed order,
@@ -10,19 +10,16 @@ import type { IdleGroups } from "./sleep.ts";
  */
 export class Elections {
   readonly #host: GroupsHost;
-  readonly #sleep: IdleGroups;
+  readonly #idleGroups: IdleGroups;
   /** Round trip on which the current election timeouts are based, in ticks. */
   #roundTripTicks = 0;
 
-  constructor(host: GroupsHost, sleep: IdleGroups) {
+  constructor(host: GroupsHost, idleGroups: IdleGroups) {
     this.#host = host;
-    this.#sleep = sleep;
+    this.#idleGroups = idleGroups;
   }
 
-  /**
-   * Records in the replica whether the cluster map wants it, and sets its election priority (see
-   * `electionOrder`).
-   */
+  /** Updates `isWanted` and the election priority of a replica from the cluster map. */
   prefer(replica: Replica): void {
     const desired = this.#host.desired(replica);
     const { id } = replica.raft;
@@ -67,7 +64,7 @@ export class Elections {
     const reachable = voters.filter((id) => id === raft.id || this.#host.peers.isConnected(id));
     if (reachable.length * 2 > voters.length) {
       raft.campaign();
-      this.#sleep.wake(replica);
+      this.#idleGroups.wake(replica);
     }
   }
 }

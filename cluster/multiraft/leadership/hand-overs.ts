@@ -1,14 +1,11 @@
 import { type LogIndex, metaShard, type NodeId, type ShardId, type Term } from "../../types.ts";
 import { type DesiredReplicas, sameMembers } from "../interfaces/desired-replicas.ts";
 import type { HandOverReason, LeadershipPlan } from "../interfaces/events.ts";
-import type { MultiRaftOptions } from "../interfaces/options.ts";
 import { roundTripTo } from "../peers/distances.ts";
 import type { GroupsHost } from "../peers/groups-host.ts";
 import type { Replica } from "../replica/replica.ts";
 import { bestPlaced, type LeadershipView, type LedGroup, planLeaderships } from "./plan.ts";
 import { bestSuccessor, isReadyToLead } from "./successors.ts";
-
-
 
 /** Each check multiplies the request counts by this factor, so that recent requests count most. */
 const requestDecay = 0.9;
@@ -233,10 +230,7 @@ export class HandOvers {
     }
   }
 
-  /**
-   * Starts to hand over a group, if a follower can take over. Returns whether there is such a
-   * follower.
-   */
+  /** Starts to hand over a group. Returns false if no follower can take over. */
   #leave(replica: Replica): boolean {
     const status = replica.raft.status();
     const best = this.#bestPlaced(this.#successors(replica));
@@ -249,9 +243,7 @@ export class HandOvers {
     return successor !== null;
   }
 
-  /**
-   * Cancels transfers of leadership to this peer, because it is stopping and does not accept them.
-   */
+  /** Cancels transfers of leadership to a peer that is stopping, and so would ignore them. */
   cancel(to: NodeId): void {
     for (const replica of this.#host.replicas()) {
       replica.raft.cancelTransfer(to);

@@ -12,16 +12,12 @@ import { catchUpGain, pauseAfterChunk } from "../snapshots/pace.ts";
 const roundBytes = 2 * 1024 * 1024;
 /** Rounds grow up to this size while clients write too fast for the usual one. */
 const roundBytesMax = 4 * roundBytes;
-/**
- * Part of its time that a busy leader uses for reading, as long as the member catches up fast enough.
- */
+/** Share of its time in which a busy leader reads, while the member catches up fast enough. */
 const readShare = 0.25;
 /** Time after which a full queue to the member is checked again. */
 const queueWaitMs = 10;
 /** Pause before a round that would only repeat the last one, because the member has dropped it. */
 const repeatWaitMs = 300;
-
-
 
 /** The replicas that wait for entries for the same peer, and are served together. */
 interface PeerQueue {

@@ -27,7 +27,7 @@ export class LongLogKeeper {
   readonly #host: KeeperHost;
   #leadsLaggingMember = false;
   #isNeededByPeer = false;
-  /** Start of the present period in which no member has needed the long log, or null if one does. */
+  /** Start of the present period in which no member needs the long log. Null while one does. */
   #unneeded: { readonly sinceMs: number; readonly position: number } | null = null;
 
   constructor(host: KeeperHost) {

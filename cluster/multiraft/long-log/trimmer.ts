@@ -1,6 +1,6 @@
 import { LogIndex } from "../../types.ts";
-import type { GroupsHost } from "../peers/groups-host.ts";
 import { segmentTurns } from "../interfaces/store.ts";
+import type { GroupsHost } from "../peers/groups-host.ts";
 import type { Replica } from "../replica/replica.ts";
 
 /** Time with few writes after which the logs are trimmed: usually, and on a nearly full disk. */
@@ -14,8 +14,6 @@ const thresholdShare = 1 / 4;
  * too. One more turn then records that the older turns are not needed.
  */
 const turnsLeftAt = { begin: 2 * segmentTurns + 2, choose: segmentTurns + 2, compact: 2 };
-
-
 
 /**
  * Empties the logs when a burst of writes has ended. Usually, only new entries push old ones out.

@@ -64,10 +64,7 @@ export class HostedReplicas {
     }
   }
 
-  /**
-   * Replaces a replica with an empty replica in quarantine, in a single batch. Its leader then
-   * sends it a snapshot.
-   */
+  /** Replaces a replica by an empty one in quarantine, to which its leader sends a snapshot. */
   quarantine(shard: ShardId): void {
     const raft = this.#replicas.get(shard)?.raft;
     if (raft !== undefined) {

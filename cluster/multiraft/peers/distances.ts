@@ -24,7 +24,12 @@ interface Distance {
   isDoubtful: boolean;
 }
 
-/** Estimates the network distance of each peer, without the delays of load. A distance is the shortest round trip of the last two periods. On a busy node, machine or link, every answer can be late, so the distance may then shrink but not grow. It is unknown if it was measured only under load. */
+/**
+ * Estimates the network distance of each peer, without the delays of load. A distance is the
+ * shortest round trip of the last two periods. On a busy node, machine or link, every answer can be
+ * late, so the distance may then shrink but not grow. It is unknown if it was measured only under
+ * load.
+ */
 export class Distances {
   readonly #peers = new Map<NodeId, Distance>();
   #periodEndMs = 0;

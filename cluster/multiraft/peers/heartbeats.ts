@@ -1,7 +1,7 @@
 import type { NodeId, ShardId } from "../../types.ts";
-import type { GroupsHost } from "./groups-host.ts";
 import type { Leadership } from "../interfaces/transport.ts";
 import type { Replica } from "../replica/replica.ts";
+import type { GroupsHost } from "./groups-host.ts";
 import { quietTimeouts } from "./quiet-links.ts";
 
 /** Dependencies of `Heartbeats`. */
@@ -9,10 +9,8 @@ export interface HeartbeatsHost extends Pick<GroupsHost, "options" | "replicas">
   peers(): Iterable<NodeId>;
   /** Returns whether a peer needs only rare heartbeats. */
   mayPause(peer: NodeId): boolean;
-  
-  /**
-   * Sends a frame to a peer soon, with these leaderships and everything else that waits to be sent.
-   */
+
+  /** Sends a frame to a peer soon, with these leaderships and all else that waits for it. */
   send(peer: NodeId, leads: readonly Leadership[]): void;
 }
 
@@ -53,7 +51,8 @@ export class Heartbeats {
       (isRepeat && this.#repeats % quietTimeouts === 0) || isDiskLow !== this.#isDiskLow;
     this.#isDiskLow = isDiskLow;
     const leads = isRepeat ? this.#leads() : [];
-    for (const peer of this.#host.peers()) { if (isForAll || !this.#host.mayPause(peer)) {
+    for (const peer of this.#host.peers()) {
+      if (isForAll || !this.#host.mayPause(peer)) {
         this.#host.send(peer, leads);
       }
     }

@@ -1,10 +1,7 @@
 import type { NodeId } from "../../types.ts";
 import type { DesiredReplicas } from "../interfaces/desired-replicas.ts";
 
-/**
- * Number of measurements in a series. The shortest measurement of a series is used as the round
- * trip time.
- */
+/** Number of measurements in a series. The shortest one counts as the round trip time. */
 const roundTripSamples = 32;
 /** Weight of a new measurement in the usual round trip. */
 const usualWeight = 1 / 8;
@@ -14,10 +11,7 @@ const turnMs = 5;
 /** Longer measurements come from a pause, and would hide the next one. */
 const usualMsMax = 250;
 
-/**
- * Shortest round trips to a peer, in the last complete series of measurements and in the current
- * one.
- */
+/** Shortest round trips to a peer, in the last complete series and in the current one. */
 interface RoundTripSeries {
   count: number;
   presentMs: number;

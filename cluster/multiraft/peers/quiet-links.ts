@@ -1,8 +1,7 @@
 import { type NodeId, metaShard } from "../../types.ts";
-import type { GroupsHost } from "./groups-host.ts";
 import type { Frame } from "../interfaces/transport.ts";
 import type { Replica } from "../replica/replica.ts";
-import type { Peers } from "./peers.ts";
+import type { GroupsHost } from "./groups-host.ts";
 
 /** Number of election timeouts between two heartbeats on a quiet link. */
 export const quietTimeouts = 2;

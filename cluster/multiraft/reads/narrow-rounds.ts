@@ -1,11 +1,12 @@
 import type { NarrowRound } from "../../raft/role.ts";
-import type { NodeId } from "../../types.ts";
 import type { GroupsHost } from "../peers/groups-host.ts";
 import type { Replica } from "../replica/replica.ts";
 
-
-
-/** A leader confirms reads in a narrow round: it asks only as many followers as a majority needs. This class makes it ask all members when an answer is overdue, because Raft's ticks are too coarse for that. All groups share one timer, since nearly every round is answered in time. */
+/**
+ * A leader confirms reads in a narrow round: it asks only as many followers as a majority needs.
+ * This class makes it ask all members when an answer is overdue, because Raft's ticks are too
+ * coarse for that. All groups share one timer, since nearly every round is answered in time.
+ */
 export class NarrowRounds {
   readonly #host: GroupsHost;
   readonly #open = new Map<Replica, { readonly round: NarrowRound; readonly dueMs: number }>();

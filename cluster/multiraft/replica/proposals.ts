@@ -46,8 +46,6 @@ export interface CommandGroup {
   readonly done: ProposalDone[];
 }
 
-
-
 /**
  * Commands of one shard, and the callers that wait for their results. A command first waits for the
  * next turn, and then for its log entry, which is identified by term and index. The term matters,
@@ -113,8 +111,8 @@ export class Proposals {
   }
 
   /**
-   * Removes as many commands from the queue as the budget of the turn allows. Returns them in groups. Each
-   * group becomes one log entry and is limited in number and size of commands.
+   * Removes as many commands from the queue as the budget of the turn allows. Returns them in
+   * groups. Each group becomes one log entry and is limited in number and size of commands.
    */
   takeGroups(budget: TurnBudget): CommandGroup[] {
     const { entryCommandsMax, entryBytesMax } = this.#limits;
@@ -222,10 +220,7 @@ export class Proposals {
     }
   }
 
-  /**
-   * Called when a snapshot has replaced the log up to `index`. The callers of these entries get
-   * `unknown`.
-   */
+  /** Called when a snapshot has replaced the log up to `index`. Those callers get `unknown`. */
   skippedTo(index: LogIndex): void {
     for (const [at] of this.#waiting.entries()) {
       if (at <= index) {

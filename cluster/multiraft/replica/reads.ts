@@ -59,9 +59,7 @@ export class Reads {
     return this.#collecting.length + this.#asked.length + this.#confirmed.length;
   }
 
-  /**
-   * Queues a read. Returns false if too many reads are waiting; `done` is not called in that case.
-   */
+  /** Queues a read. Returns false, and never calls `done`, if too many reads are waiting. */
   enqueue(done: ReadDone): boolean {
     if (this.#collecting.length >= this.#queuedMax) {
       return false;
@@ -86,10 +84,7 @@ export class Reads {
     return this.#context;
   }
 
-  /**
-   * Handles the leader's answers. If the leader could not confirm the reads, the next request
-   * includes them again.
-   */
+  /** Handles the leader's answers. Reads that it could not confirm go into the next request. */
   answered(states: readonly ReadState[], nowMs: number): void {
     for (const state of states) {
       if (state.context !== this.#context) {

@@ -12,18 +12,18 @@ import {
   type Term,
   LogIndex,
 } from "../../types.ts";
-import type { MultiRaftLimits } from "../interfaces/options.ts";
+import type { MultiRaftLimits, MultiRaftOptions } from "../interfaces/options.ts";
 import type { AppliedResult, SnapshotWriter, StateMachine } from "../interfaces/state-machine.ts";
 import type { LogPart, RecoveredShard, TurnBatch } from "../interfaces/store.ts";
-import { TermHistory, type TermStart, type TermStore } from "../interfaces/term-history.ts";
+import { TermHistory, type TermStart } from "../interfaces/term-history.ts";
 import { isConfinedDamage } from "./confined-damage.ts";
 import { HaltedEntry, isStoreFailure } from "./halted-entry.ts";
-import { payloadSlabs } from "./kept-bytes.ts";
 import { type ProposalDone, type ProposalLogged, Proposals } from "./proposals.ts";
 import { type ReadDone, Reads } from "./reads.ts";
 import { LogRetention } from "./retention.ts";
+import { payloadSlabs } from "./slabs.ts";
 import { StateComparison } from "./state-comparison.ts";
-import { StatePersistence } from "./state-progress.ts";
+import { StatePersistence } from "./state-persistence.ts";
 import { ApplyAhead, ApplyPace, TurnBudget } from "./turn-limits.ts";
 import { WrongMembers } from "./wrong-members.ts";
 
@@ -35,19 +35,21 @@ export interface ReadyResult {
 }
 
 /** Options of a replica. */
-export interface ReplicaOptions
-  extends Pick<MultiRaftOptions, "limits" | "terms" | "encodePayload" | "isWatched"> {
+export interface ReplicaOptions extends Pick<
+  MultiRaftOptions,
+  "limits" | "terms" | "encodePayload" | "isWatched"
+> {
   readonly shard: ShardId;
   readonly raft: RaftOptions;
   /** Opens the state that is on disk. */
   readonly openMachine: () => StateMachine;
   readonly recovered: RecoveredShard;
-  
+
   /** Returns this replica's share of the node's limit for applied log entries. */
   readonly retainedBytes: () => number;
   /** Called while entries are applied, when the state has reached `comparison.wantedIndex`. */
   readonly onComparable: (replica: Replica) => void;
-  
+
   /** Called when a snapshot has replaced the state on disk. */
   readonly onInstalled: () => void;
   /** Called when an entry has thrown, and the replica has halted. */
@@ -61,10 +63,7 @@ export interface ReplicaOptions
   readonly onFailed: (error: unknown) => void;
 }
 
-/**
- * The voters of a group after a replica was removed, and a commit index at which they were the
- * voters.
- */
+/** The voters of a group after a replica was removed, as of a commit index. */
 export interface VotersAfterRemoval {
   readonly voters: readonly NodeId[];
   readonly commitIndex: LogIndex;
@@ -118,10 +117,7 @@ export class Replica {
   #isStopped = false;
   /** The term in which the queued commands of `proposeDue` were due. */
   #dueTerm: Term | null = null;
-  /**
-   * The current voters of the group, if this replica was removed but has not received its removal.
-   * Otherwise null.
-   */
+  /** The group's voters if this replica was removed but has not received that entry, or null. */
   successors: VotersAfterRemoval | null = null;
   /** Whether stored rows of the state are damaged. Reads of these rows fail. */
   isDamaged = false;
@@ -141,7 +137,10 @@ export class Replica {
   requestsTotal = 0;
   /** Number of ticks since this replica last knew a leader. */
   leaderlessTicks = 0;
-  /** Whether the group may have committed entries that this replica does not know of. True from its start or from an outage until it has caught up with a leader. */
+  /**
+   * Whether the group may have committed entries that this replica does not know of. True from its
+   * start or from an outage until it has caught up with a leader.
+   */
   mayHaveMissedEntries: boolean;
 
   constructor({ recovered, ...options }: ReplicaOptions) {
@@ -198,7 +197,7 @@ export class Replica {
     return !this.isDamaged && this.#halt === null && this.propose(command, done);
   }
 
-  /** Drops the due commands of an earlier term, because another leader may have renewed their leases. */
+  /** Drops the due commands of earlier terms: another leader may have renewed those leases. */
   #withdrawOutdated(): void {
     if (this.#dueTerm !== this.raft.term) {
       this.#dueTerm = this.raft.term;
@@ -235,7 +234,9 @@ export class Replica {
       return;
     }
     for (const group of this.proposals.takeGroups(budget)) {
-      const payload = payloadSlabs.keep(this.#options.encodePayload(floor, group.commands, this.shard));
+      const payload = payloadSlabs.keep(
+        this.#options.encodePayload(floor, group.commands, this.shard),
+      );
       const result = this.raft.propose([payload]);
       if (result.type === "accepted") {
         this.proposals.wait(result.term, result.index, group.done);
@@ -319,12 +320,12 @@ export class Replica {
     if (this.#unapplied.length === 0) {
       return;
     }
-    const held = this.#unapplied;
+    const entries = this.#unapplied;
     this.#unapplied = [];
     this.#unappliedBytes = 0;
     const bytesBefore = this.machine.unstagedBytes;
     try {
-      for (const entry of held) {
+      for (const entry of entries) {
         if (this.state.isTorn || this.#halt !== null) {
           this.#skip(entry);
         } else {
@@ -335,7 +336,7 @@ export class Replica {
       this.#options.onFailed(error);
       throw error;
     }
-    this.#pace.applied(held.length, this.machine.unstagedBytes - bytesBefore);
+    this.#pace.applied(entries.length, this.machine.unstagedBytes - bytesBefore);
   }
 
   #skip({ payload }: Entry): void {
@@ -345,7 +346,9 @@ export class Replica {
       return;
     }
     if (this.#halt === null) {
-      this.#options.onFailed(new Error(`the damaged replica of shard ${this.shard} is too far behind`));
+      this.#options.onFailed(
+        new Error(`the damaged replica of shard ${this.shard} is too far behind`),
+      );
     } else {
       this.#options.onTooFarBehind(this);
     }

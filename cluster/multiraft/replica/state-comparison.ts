@@ -107,7 +107,11 @@ export class StateComparison {
    * Handles the digest of another member. Ignores it if this replica has already passed its index
    * without computing a digest there.
    */
-  heard(received: ReceivedDigest, appliedIndex: LogIndex, voters: readonly NodeId[]): ComparisonResult {
+  heard(
+    received: ReceivedDigest,
+    appliedIndex: LogIndex,
+    voters: readonly NodeId[],
+  ): ComparisonResult {
     const { from, reported, isQuestion } = received;
     const isComparable = reported.index >= appliedIndex || this.#rounds.has(reported.index);
     const round = isComparable ? this.#round(reported.index) : null;

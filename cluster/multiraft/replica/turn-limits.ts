@@ -10,7 +10,10 @@ export function isHeavy(weight: number): boolean {
   return weight > lightBytesMax;
 }
 
-/** The budget for heavy commands in one turn, which all replicas of a node share. A turn takes heavy commands until their total weight reaches the budget. The others wait for a later turn. */
+/**
+ * The budget for heavy commands in one turn, which all replicas of a node share. A turn takes heavy
+ * commands until their total weight reaches the budget. The others wait for a later turn.
+ */
 export class TurnBudget {
   #bytesLeft: number;
 
@@ -23,7 +26,7 @@ export class TurnBudget {
     return this.#bytesLeft;
   }
 
-  /** Returns whether this turn takes a command of this weight, and charges a heavy one to the budget. */
+  /** Returns whether this turn takes a command. A heavy one is charged to the budget. */
   takes(weight: number): boolean {
     if (!isHeavy(weight)) {
       return true;
@@ -191,10 +194,7 @@ export class ApplyPace {
     return unstagedBytes >= unstagedBytesMax ? 0 : this.#entriesMax;
   }
 
-  /**
-   * Adjusts the limit after a turn that has applied `entries` entries, which wrote `bytes` of
-   * state.
-   */
+  /** Adjusts the limit after a turn has applied `entries`, which wrote `bytes` of state. */
   applied(entries: number, bytes: number): void {
     if (entries > 0) {
       const affordable = Math.floor((entries * turnBytes) / Math.max(1, bytes));

@@ -1,16 +1,17 @@
 import type { NodeId, ShardId } from "../../types.ts";
-import type { MultiRaftEvents, SnapshotTransfer } from "../interfaces/events.ts";
-import type { LeaderLoad } from "../interfaces/load.ts";
+import type { SnapshotTransfer } from "../interfaces/events.ts";
 import type { MultiRaftOptions } from "../interfaces/options.ts";
-import type { Transport } from "../interfaces/transport.ts";
 import type { Replica } from "../replica/replica.ts";
 
 /** Dependencies of `SnapshotTransfers`. */
-export interface SnapshotHost extends Pick<MultiRaftOptions, "nodeId" | "transport" | "limits" | "events" | "clock" | "after" | "loadOf" | "space"> {
+export interface SnapshotHost extends Pick<
+  MultiRaftOptions,
+  "nodeId" | "transport" | "limits" | "events" | "clock" | "after" | "loadOf" | "space"
+> {
   readonly isReader: (node: NodeId) => boolean;
   /** Epoch of the cluster map. */
   readonly epoch: number;
-  
+
   /** Makes a turn handle this shard soon, because Raft has new input. */
   wake(shard: ShardId): void;
   /** Returns the size of all entries that the present replicas have applied. */

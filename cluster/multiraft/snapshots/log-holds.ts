@@ -1,7 +1,7 @@
-import type { LogIndex, NodeId, ShardId } from "../../types.ts";
+import type { LogIndex, NodeId } from "../../types.ts";
 import type { Replica } from "../replica/replica.ts";
-import type { SnapshotHost } from "./host.ts";
 import type { LogHold } from "../replica/retention.ts";
+import type { SnapshotHost } from "./host.ts";
 
 /** Maximum size of all held entries of a node, relative to the size that it always keeps. */
 const heldRatio = 8;
@@ -16,8 +16,6 @@ interface Receiver {
   /** When the hold ends at the latest. Null during the transfer. */
   endMs: number | null;
 }
-
-
 
 /**
  * Keeps the log entries that follow a snapshot until its receiver has them. Otherwise a busy shard

@@ -29,7 +29,7 @@ class IncomingSnapshot {
     return term === this.#header.term && snapshot.index === this.#header.snapshot.index;
   }
 
-  /** Checked here, because a sender that is paused or cut off may not know that it no longer leads. */
+  /** The receiver checks this, because a paused or cut-off sender may believe it still leads. */
   isObsolete(): boolean {
     return this.#replica.isStopped || this.#replica.raft.term > this.#header.term;
   }

@@ -16,9 +16,7 @@ import { SnapshotReceptions } from "./receptions.ts";
  * transfer that the receiver refuses sends less before it fails.
  */
 const reservingBytes = 32 * 1024 * 1024;
-/**
- * Interrupted transfers for each one that may run. Each holds on to buffers and files of the store.
- */
+/** Interrupted transfers kept for each one that may run. Each pins buffers and files. */
 const keptPerSend = 2;
 
 /**
@@ -55,9 +53,7 @@ export class SnapshotTransfers {
     return this.#receptions.running.has(shard);
   }
 
-  /**
-   * Cancels obsolete transfers, which would block those of the next leader. Call it at every tick.
-   */
+  /** Cancels obsolete transfers, which would block the next leader's. Call it at every tick. */
   check(): void {
     this.#interrupted.check();
     this.#receptions.check();

@@ -8,7 +8,7 @@ import {
   Revision as toRevision,
 } from "../../types.ts";
 import type { LeaderLoad } from "../interfaces/load.ts";
-import type { MultiRaftOptions, NewReplica } from "../interfaces/options.ts";
+import type { NewReplica } from "../interfaces/options.ts";
 import type { GroupsHost } from "../peers/groups-host.ts";
 import type { Replica } from "../replica/replica.ts";
 import { HeavyCommands } from "../replica/turn-limits.ts";
@@ -24,7 +24,6 @@ export interface TurnHost extends Pick<GroupsHost, "options" | "state" | "replic
   sendSnapshot(replica: Replica, to: NodeId): void;
   /** Called after a replica was handled. Its leader or term may have changed. */
   afterReady(replica: Replica): void;
-  
 }
 
 /**
@@ -43,15 +42,9 @@ export class TurnLoop {
   readonly notices: CommitNotices;
   readonly #states: StateWriter;
   readonly #dirty = new Set<Replica>();
-  /**
-   * Replicas handled while a write was in flight. They are handled again when the write has
-   * completed.
-   */
+  /** Replicas handled while a write was in flight. They are handled again when it completes. */
   readonly #waitingForDisk = new Set<Replica>();
-  /**
-   * Replicas with heavy commands for which no turn had budget yet. The replica whose turn is next
-   * comes first.
-   */
+  /** Replicas with heavy commands for which no turn had budget yet. The first is served next. */
   readonly #postponed = new Set<Replica>();
   /**
    * Replicas with data to write that no caller waits for, such as applied state. The replica that
@@ -181,10 +174,7 @@ export class TurnLoop {
     this.schedule();
   }
 
-  /**
-   * Sends the waiting messages and stops running turns. Resolves when the writes in flight have
-   * ended.
-   */
+  /** Sends the waiting messages and stops the turns. Resolves when no write is in flight. */
   stop(): Promise<void> {
     if (!this.#isStopped) {
       this.flush();
@@ -265,7 +255,8 @@ export class TurnLoop {
   }
 
   /**
-   * Puts the queued commands of the replicas into their logs, within this turn's budget for heavy commands. Returns the last replica that has used the budget, or null.
+   * Puts the queued commands of the replicas into their logs, within this turn's budget for heavy
+   * commands. Returns the last replica that has used the budget, or null.
    */
   #propose(replicas: readonly Replica[]): Replica | null {
     const budget = this.#heavy.nextTurn(replicas);
@@ -285,8 +276,9 @@ export class TurnLoop {
   }
 
   /**
-   * Remembers which replicas still have queued commands, because this turn had no budget for them. `served` is the last replica that has used the budget. It goes to the end of the line, so the heavy
-   * commands of all replicas take turns.
+   * Remembers which replicas still have queued commands, because this turn had no budget for them.
+   * `served` is the last replica that has used the budget. It goes to the end of the line, so the
+   * heavy commands of all replicas take turns.
    */
   #postpone(replicas: readonly Replica[], served: Replica | null): void {
     for (const replica of replicas) {

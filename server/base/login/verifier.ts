@@ -1,7 +1,7 @@
 import { hash } from "node:crypto";
 import { join } from "node:path";
 import { decodeJwt, decodeProtectedHeader, errors, type JWTPayload, jwtVerify } from "jose";
-import type { IssuerFacts } from "../../../cluster/health/state.ts";
+import type { IssuerFacts } from "../../../cluster/health/evidence.ts";
 import { formatAddress } from "../../../cluster/transport/probe.ts";
 import type { LoginRefusal, LoginVerifier } from "../access/logins.ts";
 import type { Claims, Login } from "../api/principal.ts";

@@ -1,4 +1,4 @@
-import type { ExposedKey } from "../../../cluster/health/state.ts";
+import type { ExposedKey } from "../../../cluster/health/evidence.ts";
 import type { ShardId } from "../../../cluster/types.ts";
 import type { AccessState } from "../../../storage/access/access.ts";
 import { endOfPrefix, startsWith } from "../../../storage/disk/key-ranges.ts";

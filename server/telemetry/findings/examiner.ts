@@ -4,7 +4,7 @@ import type {
   ActiveReconfiguration,
   BackupState,
   NodeFacts,
-} from "../../../cluster/health/state.ts";
+} from "../../../cluster/health/evidence.ts";
 import { type ClusterHealth, judge, severityOf } from "../../../cluster/health/verdict.ts";
 import { combine, loadsOf, withLoads } from "../../../cluster/health/views.ts";
 import {

@@ -24,7 +24,10 @@ import {
   takenAtMs,
 } from "./timeline.ts";
 
-/** One line of descent of a cluster's states: the chains and backups of one branch. A cluster begins a new branch when it may have lost changes, as after a recovery. */
+/**
+ * One line of descent of a cluster's states: the chains and backups of one branch. A cluster begins
+ * a new branch when it may have lost changes, as after a recovery.
+ */
 export interface ClusterHistory {
   /** The value of `--cluster` that selects this history. */
   readonly name: string;
@@ -48,9 +51,9 @@ export interface Archive {
 
 /** Options of `scanArchive`. */
 export interface ArchiveScanOptions extends ChainScanOptions {
-  /** Restricts the scan to the chains of one cluster: a prefix of its id, or the name of a branch. */
+  /** Reads only the chains of this cluster: a prefix of its id, or the name of a branch. */
   readonly cluster?: string | undefined;
-  /** Called for each chain that the target refuses to read. Unless it throws, the chain is skipped. */
+  /** Called for each chain that the target refuses. Unless it throws, the chain is skipped. */
   readonly onRefused?: (chain: Chain, problem: BackupError) => void;
 }
 
@@ -61,7 +64,7 @@ export interface HistoryChoice {
   /** The cluster that the command writes into, and its branch if that is known. */
   readonly ownId?: string | undefined;
   readonly ownBranch?: number | undefined;
-  /** Whether a whole cluster is restored. It is empty, so it needs the history of another cluster. */
+  /** Whether a whole cluster is restored. It is empty, so it needs another cluster's history. */
   readonly isWhole: boolean;
 }
 
@@ -70,10 +73,14 @@ const bucketConcurrency = 32;
 /** A history counts as ended when it has written nothing for this number of intervals. */
 const silentIntervals = 3;
 const defaultIntervalMs = 10_000;
-/** Restoring a whole cluster raises the revision by more than this, unless it jumps to the clock. */
+/** A whole restore raises the revision by more than this, unless it jumps to the clock. */
 const restoreJump = 8 * recoveryJump;
 
-/** Finds out which points a target can restore, and from which files. Commands, retention and health checks all start here. It needs no key, and reads the data only of segments that were reported as damaged. */
+/**
+ * Finds out which points a target can restore, and from which files. Commands, retention and health
+ * checks all start here. It needs no key, and reads the data only of segments that were reported as
+ * damaged.
+ */
 export async function scanArchive(
   target: Target,
   options: ArchiveScanOptions = {},
@@ -135,7 +142,10 @@ async function hasEnded(
     : branches.includes(branchOf(sign));
 }
 
-/** Maps items concurrently for a bucket, but one at a time for a directory, because calls to a hung mount would occupy all threads. */
+/**
+ * Maps items concurrently for a bucket, but one at a time for a directory, because calls to a hung
+ * mount would occupy all threads.
+ */
 export async function mapConcurrently<Item, Result>(
   target: Target,
   items: readonly Item[],
@@ -248,7 +258,10 @@ export function parentOf(
   return parent && fork ? { history: parent, fork } : null;
 }
 
-/** Returns whether `later` has replaced `earlier`. That requires that `later` is a newer branch of the same cluster or was restored from it, and that `earlier` has written nothing since. */
+/**
+ * Returns whether `later` has replaced `earlier`. That requires that `later` is a newer branch of
+ * the same cluster or was restored from it, and that `earlier` has written nothing since.
+ */
 export function succeeds(later: ClusterHistory, earlier: ClusterHistory): boolean {
   const restored = restoredRevisionIn(later);
   const distance = followsClock(restored) ? jumpMin / 2 : restoreJump;
@@ -267,7 +280,8 @@ export function succeeds(later: ClusterHistory, earlier: ClusterHistory): boolea
     return false;
   }
   if (headOf(later) === null || changesOf(later) === null) {
-    // `later` may have begun without a lineage. Then only timestamps show whether `earlier` had ended.
+    // `later` may have begun without a lineage. Then only timestamps show whether `earlier` had
+    // ended.
     const since = later.backups.find((it) => it.manifest.revision > revisionOf(earlier));
     return since !== undefined && timesOf(earlier).untilMs < takenAtMs(since.manifest);
   }
@@ -284,7 +298,10 @@ export function succeeds(later: ClusterHistory, earlier: ClusterHistory): boolea
   return livedMs >= silentIntervals * intervalMs;
 }
 
-/** Returns the revision at which a history was restored. Outages raise revisions, too, so its highest revision is used only if no backup records the restore. */
+/**
+ * Returns the revision at which a history was restored. Outages raise revisions, too, so its
+ * highest revision is used only if no backup records the restore.
+ */
 function restoredRevisionIn(history: ClusterHistory): number {
   const said = history.backups.flatMap(({ manifest }) => manifest.restored_revision ?? []);
   return said.length > 0 ? Math.max(...said) : revisionOf(history);
@@ -316,7 +333,7 @@ function timesOf(history: ClusterHistory): { readonly fromMs: number; readonly u
   return { fromMs: Math.min(...times), untilMs: Math.max(...times) };
 }
 
-/** Returns whether a value of `--cluster` matches a history. Without a value, all histories match. */
+/** Returns whether a value of `--cluster` matches a history. Without a value, all match. */
 export function isNamed({ clusterId, branch }: ClusterHistory, given = ""): boolean {
   return clusterId.startsWith(given) || branchName(clusterId, branch) === given;
 }
@@ -375,7 +392,7 @@ function checkBackupsReadable(archive: Archive, { given, ownId, isWhole }: Histo
   }
 }
 
-/** Returns whether an unreadable backup is known to be superseded by a later backup or by segments. */
+/** Returns whether a later backup or segments are known to supersede an unreadable backup. */
 function isOutdated({ backups, chains }: Archive, folder: string): boolean {
   const [, owner, number] = scheduledName.exec(folder) ?? [];
   const isLater = ({ name, problem }: ListedBackup): boolean => {

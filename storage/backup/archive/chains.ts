@@ -11,7 +11,10 @@ import {
 import { BackupError, damaged, isRefusedFile } from "../targets/backup-error.ts";
 import type { Target } from "../targets/target.ts";
 
-/** A sequence of segments, each of which continues the previous one. A chain is a folder in the target, with one subfolder for each segment. */
+/**
+ * A sequence of segments, each of which continues the previous one. A chain is a folder in the
+ * target, with one subfolder for each segment.
+ */
 export interface Chain {
   /** The name of its folder. */
   readonly name: string;
@@ -39,7 +42,11 @@ export interface ChainReadOptions {
   readonly signal?: AbortSignal | undefined;
 }
 
-/** The sign of life: a file that the writer keeps replacing while the cluster has no changes. It is the manifest of the last segment, with a newer lineage. The leading dot makes it sort before the folders of the segments. */
+/**
+ * The sign of life: a file that the writer keeps replacing while the cluster has no changes. It is
+ * the manifest of the last segment, with a newer lineage. The leading dot makes it sort before the
+ * folders of the segments.
+ */
 export const signOfLifeFile = ".alive.json";
 
 /** Readers can do without the sign of life, so they do not wait for the long retries of S3. */
@@ -67,7 +74,7 @@ export async function listChains(parent: Target, signal?: AbortSignal): Promise<
   return folders.flatMap((name) => chainIn(parent, name) ?? []).sort((a, b) => a.number - b.number);
 }
 
-/** Lists one page of the segment numbers above `after`, ascending. `isCut` says that more follow. */
+/** Lists one page of the segments above `after`, ascending. `isCut` says that more follow. */
 export async function listSegmentPage(
   chain: Chain,
   after: number,
@@ -80,7 +87,11 @@ export async function listSegmentPage(
   return { numbers, isCut: listing?.isCut === true && numbers.length > 0 };
 }
 
-/** Returns the first segment from `low` to `high` whose folder has files, or `high + 1`. It uses a binary search, because a versioned bucket may still list the empty folders of many expired segments. */
+/**
+ * Returns the first segment from `low` to `high` whose folder has files, or `high + 1`. It uses a
+ * binary search, because a versioned bucket may still list the empty folders of many expired
+ * segments.
+ */
 export async function firstNonEmptyFolder(
   chain: Chain,
   low: number,
@@ -122,7 +133,7 @@ async function lastPage(chain: Chain, hint: number, signal?: AbortSignal): Promi
   }
 }
 
-/** Returns the newest segment of a chain, or null. `hint` is a segment that is known to have existed. */
+/** Returns the newest segment of a chain, or null. The segment `hint` is known to have existed. */
 export async function readHead(
   chain: Chain,
   options: ChainReadOptions,
@@ -220,7 +231,10 @@ export function segmentId(chain: string, number: number): string {
   return `${chain}/${number}`;
 }
 
-/** Reads the manifest of a segment, without a key. Resolves to the error if the manifest is missing or invalid, and rejects if the target fails. */
+/**
+ * Reads the manifest of a segment, without a key. Resolves to the error if the manifest is missing
+ * or invalid, and rejects if the target fails.
+ */
 export async function segmentManifest(
   chain: Chain,
   number: number,

@@ -14,7 +14,11 @@ import {
   takenAtMs,
 } from "./timeline.ts";
 
-/** The backups in a target, and those that are suggested for a restore: the newest one with keys, and an older one if it has more than twice as many. Clients may have written a few keys into a cluster that had lost all. */
+/**
+ * The backups in a target, and those that are suggested for a restore: the newest one with keys,
+ * and an older one if it has more than twice as many. Clients may have written a few keys into a
+ * cluster that had lost all.
+ */
 export type Inventory = Omit<Static<typeof storedBackupsSchema>, "target">;
 
 /** One backup in a target. */
@@ -63,7 +67,8 @@ export function restorablePeriods({ chains }: ClusterHistory): ChainPeriod[] {
       if (base === undefined || span.last < (named?.segment ?? 0)) {
         return [];
       }
-      // The timestamp of a base is trusted only as far as the timestamps of the segments confirm it.
+      // The timestamp of a base is trusted only as far as the timestamps of the segments confirm
+      // it.
       const isWithin = span.first < (named?.segment ?? Infinity);
       const { start } = stretch;
       const isTooEarly = base.revision > start.revision && takenAtMs(base) < takenAtMs(start);

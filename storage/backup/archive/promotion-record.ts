@@ -22,7 +22,7 @@ export interface BranchSignOfLife extends SignOfLife {
   readonly branch: number;
 }
 
-/** The file by which a promoted standby informs its source cluster. Properties are named as in JSON. */
+/** The file by which a promoted standby informs its source. Properties are named as in JSON. */
 export interface PromotionRecord {
   /** Identifies the promotion. A source cluster decides only once about each. */
   readonly id: string;
@@ -34,7 +34,7 @@ export interface PromotionRecord {
   /** The state with which the standby has opened, and its revision. */
   readonly state: SignOfLife;
   readonly revision: number;
-  /** The source's last signs of life at the time of writing: in the standby's branch, and in others. */
+  /** The source's last signs of life so far: in the standby's branch, and in the others. */
   readonly seen: BranchSignOfLife;
   readonly others: readonly BranchSignOfLife[];
 }
@@ -64,7 +64,10 @@ const filesMax = 100;
 /** Maximum number of other branches in a record. */
 const othersMax = 16;
 
-/** Returns the name of a promotion file, which is in the root of the target. A promotion overwrites file 0. If the target forbids that, it writes the next free index, and readers use the last file. */
+/**
+ * Returns the name of a promotion file, which is in the root of the target. A promotion overwrites
+ * file 0. If the target forbids that, it writes the next free index, and readers use the last file.
+ */
 export function promotionFile(clusterId: string, index = 0): string {
   const suffix = index === 0 ? "" : `.${index}`;
   return `promotion-${clusterId.slice(0, shortIdLength)}${suffix}.json`;
@@ -103,7 +106,11 @@ function signOf({ branch, chain, number, at_ms }: BranchSignOfLife): BranchSignO
   return { branch, chain, number, at_ms };
 }
 
-/** Stores the record of a promotion, with the source's last signs of life. Resolves to the sign of life in the standby's branch. Stores nothing and resolves to null if the target has no chain of the source. */
+/**
+ * Stores the record of a promotion, with the source's last signs of life. Resolves to the sign of
+ * life in the standby's branch. Stores nothing and resolves to null if the target has no chain of
+ * the source.
+ */
 export async function writePromotion(
   target: Target,
   { chain, applied, revision, pointMs, ...facts }: PromotionFacts,
@@ -194,7 +201,10 @@ async function readFile(target: Target, file: string, signal: AbortSignal): Prom
   return Buffer.concat(chunks);
 }
 
-/** Reads the promotion record for a source cluster, or null. `isProven` is false if `key` is given and has not signed the record. Throws a `BackupError` if the file is damaged. */
+/**
+ * Reads the promotion record for a source cluster, or null. `isProven` is false if `key` is given
+ * and has not signed the record. Throws a `BackupError` if the file is damaged.
+ */
 export async function readPromotion(
   target: Target,
   clusterId: string,
@@ -237,7 +247,8 @@ function isRecord(body: Json): body is Json & PromotionRecord {
   const hasCounts = (json: Json, names: readonly string[]) =>
     names.every((name) => Number.isSafeInteger(json[name]) && Number(json[name]) >= 0);
   const positionFields = ["chain", "number", "at_ms"];
-  const isSign = (value: unknown) => hasCounts(Object(value) as Json, ["branch", ...positionFields]);
+  const isSign = (value: unknown) =>
+    hasCounts(Object(value) as Json, ["branch", ...positionFields]);
   return (
     [body["id"], body["successor_id"]].every(isName) &&
     hasCounts(body, ["late_ms", "closing", "revision"]) &&

@@ -35,9 +35,9 @@ export interface ScannedChain {
   readonly head: ChainHead | null;
   readonly spans: readonly ClockSpan[];
   readonly stretches: readonly Stretch[];
-  /** Why segments are missing or unreadable, by number. A hole is listed under its first segment. */
+  /** Why segments are missing or unreadable, by number. A hole has only its first number. */
   readonly problems: ReadonlyMap<number, string>;
-  /** Present if the target refuses to read old segments. They may be intact, but are in no stretch. */
+  /** Present if the target refuses old segments. They may be intact, but are in no stretch. */
   readonly refusal?: BackupError;
 }
 
@@ -70,7 +70,9 @@ export function takenAtMs({ taken_at: takenAt }: Manifest): number {
 }
 
 /**
- * Finds the stretches of a chain. The number of requests does not grow with the chain's length. So in a long chain in a bucket, it finds only the holes near both ends and those that the writer has reported.
+ * Finds the stretches of a chain. The number of requests does not grow with the chain's length. So
+ * in a long chain in a bucket, it finds only the holes near both ends and those that the writer has
+ * reported.
  *
  * @param backups oldest first
  */
@@ -202,7 +204,10 @@ function without(runs: readonly NumberRange[], low: number, high: number): Numbe
     .filter(([first, last]) => first <= last);
 }
 
-/** Returns the backups that the segments from `start` to `end` continue. Two branches can use the same revisions, so a chain with a lineage accepts only the backups that it names. */
+/**
+ * Returns the backups that the segments from `start` to `end` continue. Two branches can use the
+ * same revisions, so a chain with a lineage accepts only the backups that it names.
+ */
 function basesOf(
   backups: readonly BaseBackup[],
   head: ChainHead | null,
@@ -214,7 +219,8 @@ function basesOf(
   if (named !== undefined) {
     return within.filter(({ manifest }) => named.some(({ id }) => id === manifest.backup_id));
   }
-  // A backup that is dated after the last segment had a wrong clock, or comes from a copied cluster.
+  // A backup that is dated after the last segment had a wrong clock, or comes from a copied
+  // cluster.
   const credible = within.filter(({ manifest }) => takenAtMs(manifest) <= takenAtMs(end));
   return credible.length > 0 ? credible : within;
 }
@@ -259,7 +265,7 @@ export function scheduledNumber({ name }: BaseBackup): number {
   return Number(scheduledName.exec(name)?.[2]);
 }
 
-/** Orders the backups of one history, oldest first: by revision, by number, and only then by time. */
+/** Orders the backups of one history, oldest first: by revision, by number, and then by time. */
 export function compareBackups(a: BaseBackup, b: BaseBackup): number {
   return (
     a.manifest.revision - b.manifest.revision ||
@@ -301,7 +307,10 @@ export function periodsOf({ spans, stretches }: ScannedChain): ChainPeriod[] {
   );
 }
 
-/** Finds the first readable segment for which `passes` is true, by binary search. `passes` must then also be true for all later segments. */
+/**
+ * Finds the first readable segment for which `passes` is true, by binary search. `passes` must then
+ * also be true for all later segments.
+ */
 export async function searchSegments(
   chain: Chain,
   [low, high]: NumberRange,

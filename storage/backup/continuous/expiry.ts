@@ -46,10 +46,14 @@ interface ExpiryRun extends ExpiryHooks {
   readonly refusals: BackupError[];
 }
 
-/** Deleting stops after this many refusals in a row, because newer segments are probably locked, too. */
+/** Deleting stops after this many refusals in a row: newer segments are probably locked, too. */
 const refusalsMax = 100;
 
-/** Deletes the segments that only points older than `keepMs` need, in a history and in the branches that it has replaced. The age of a point is the total length of the clock spans after it, so a jump of the clock cannot expire it early. */
+/**
+ * Deletes the segments that only points older than `keepMs` need, in a history and in the branches
+ * that it has replaced. The age of a point is the total length of the clock spans after it, so a
+ * jump of the clock cannot expire it early.
+ */
 export async function expireSegments(
   { histories, backups }: Archive,
   options: SegmentExpiryOptions,
@@ -106,7 +110,7 @@ function foldersOf({ head, stretches }: ScannedChain): string[] {
   return [...named, ...stretches.flatMap(({ bases }) => bases.map(({ name }) => name))];
 }
 
-/** Finds the last intact base before `atMs`, deletes the segments that it does not need, and returns it. */
+/** Returns the last intact base before `atMs`, and deletes the segments that precede it. */
 async function expireBefore(
   { chain, stretches }: ScannedChain,
   [first, last]: readonly [number, number],
@@ -130,7 +134,7 @@ async function expireBefore(
   return null;
 }
 
-/** Returns the first intact base of each day. With the segments, it covers the other bases of that day. */
+/** Returns the first intact base of each day. With the segments, it covers the day's others. */
 async function basesToKeep(
   { stretches }: ScannedChain,
   oldest: BaseBackup | null,
@@ -152,13 +156,13 @@ async function basesToKeep(
   return kept;
 }
 
-/** Verifies a base. An archived one counts as intact, because otherwise nothing would ever expire. */
+/** Verifies a base. An archived one counts as intact, or else nothing would ever expire. */
 async function isIntact({ target, manifest }: BaseBackup, work: ExpiryHooks): Promise<boolean> {
   const problem = await checkFiles(target, manifest, "bytes", work.signal, work.onProgress);
   return problem === null || isArchived(problem);
 }
 
-/** Deletes the segments below a number, oldest first. Skips those that the target refuses to delete. */
+/** Deletes the segments below a number, oldest first. Skips those that the target refuses. */
 async function deleteSegments(chain: Chain, below: number, work: ExpiryRun): Promise<void> {
   let refusalsInRow = 0;
   const recordRefusal = (error: unknown): void => {

@@ -13,7 +13,11 @@ export interface FoldHooks {
   readonly onUnusable?: (problem: BackupError) => void;
 }
 
-/** Passes the backup of a point to `consume`, as blocks of encoded records. If the base turns out to be unusable, `consume` is called again with the next base. So it must make no lasting change before its stream has ended. */
+/**
+ * Passes the backup of a point to `consume`, as blocks of encoded records. If the base turns out to
+ * be unusable, `consume` is called again with the next base. So it must make no lasting change
+ * before its stream has ended.
+ */
 export async function foldPoint<T>(
   point: RestorePoint,
   keys: readonly BackupKey[],
@@ -45,7 +49,7 @@ export async function foldPoint<T>(
   throw problems[0] ?? new Error("a point has a base");
 }
 
-/** Opens a base. `onProblem` is called for errors in its files, but not for an outage of the target. */
+/** Opens a base. `onProblem` is called for errors in its files, but not for an outage. */
 async function openBase(
   { target }: BaseBackup,
   keys: readonly BackupKey[],

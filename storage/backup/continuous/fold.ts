@@ -34,7 +34,7 @@ export interface FoldRequest extends Omit<FoldOptions, "baseRevision"> {
   readonly needed?: readonly string[] | undefined;
 }
 
-/** A namespace that exists at the moment. Its keys come from the base, from changes, or from both. */
+/** A namespace that exists at the moment, with keys from the base, from changes, or both. */
 interface FoldedNamespace {
   readonly head: NamespaceHead;
   readonly shard: number;
@@ -42,7 +42,11 @@ interface FoldedNamespace {
   readonly isOfBase: boolean;
 }
 
-/** Merges a base and segments into an ordinary backup of one moment, and yields it as blocks of encoded records. For each key, the last change up to the moment wins, so the first segment may overlap the base. */
+/**
+ * Merges a base and segments into an ordinary backup of one moment, and yields it as blocks of
+ * encoded records. For each key, the last change up to the moment wins, so the first segment may
+ * overlap the base.
+ */
 export async function* foldBackup(request: FoldRequest): AsyncGenerator<Uint8Array> {
   const { base, segments } = request;
   const options = { ...request, baseRevision: base.manifest.revision };
@@ -109,7 +113,7 @@ class Fold {
     }
   }
 
-  /** Reads the base a first time, for the records that precede its keys: users, groups and namespaces. */
+  /** First pass over the base: collects its users, TTL groups and namespaces. */
   async #scanBase(): Promise<void> {
     const { groups, whole, later, created, keys } = this.#changes;
     const listed = this.#isAfterBase ? (whole?.state.namespaces ?? []) : [];
@@ -150,7 +154,11 @@ class Fold {
     }
   }
 
-  /** Throws if a namespace that the caller needs was deleted during the segment that contains the moment. That segment has neither the last changes of the namespace nor the time of its deletion. */
+  /**
+   * Throws if a namespace that the caller needs was deleted during the segment that contains the
+   * moment. That segment has neither the last changes of the namespace nor the time of its
+   * deletion.
+   */
   async #refuseDeleted(): Promise<void> {
     const { atMs, cut, needed, segments } = this.#request;
     if (cut?.isInside !== true || atMs <= cut.sinceMs) {
@@ -173,7 +181,7 @@ class Fold {
     );
   }
 
-  /** Whether a fully applied segment is newer than the base, so that its list of namespaces counts. */
+  /** Whether a fully applied segment is newer than the base, so that its namespaces count. */
   get #isAfterBase(): boolean {
     return (this.#changes.whole?.manifest.revision ?? 0) > this.#request.base.manifest.revision;
   }
@@ -187,7 +195,8 @@ class Fold {
       return undefined;
     }
     const all = listed && keys.get(listed.shard);
-    // Changes that are all older than the base are ignored: they would revert only some of its keys.
+    // Changes that are all older than the base are ignored: they would revert only some of its
+    // keys.
     const changes = all && all.revision > ofBase.revision ? all : undefined;
     const settings = this.#isAfterBase && listed ? listed : ofBase;
     const head = namespaceHeadOf(settings, changes?.revision ?? ofBase.revision);
@@ -226,7 +235,7 @@ class Fold {
     }
   }
 
-  /** Returns a record of the base with its times aged to the moment, or nothing if a change replaces it. */
+  /** Returns a record of the base, aged to the moment, or nothing if a change replaces it. */
   #unlessChanged(record: BackupRecord, section: FoldedNamespace | "native"): BackupRecord[] {
     const changes = section === "native" ? this.#changes.keys.get(0) : section.changes;
     if (record.type === "answer") {

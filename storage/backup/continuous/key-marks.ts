@@ -6,7 +6,11 @@ const tableCount = 256;
 const loadMax = 0.8;
 const growth = 1.5;
 
-/** A compact hash table from keys to a revision and a number, the mark. It stores only 96 bits of a key's SHA-256, and needs about 50 bytes for each key. It consists of many small tables that grow one at a time, so growing needs little extra memory. */
+/**
+ * A compact hash table from keys to a revision and a number, the mark. It stores only 96 bits of a
+ * key's SHA-256, and needs about 50 bytes for each key. It consists of many small tables that grow
+ * one at a time, so growing needs little extra memory.
+ */
 export class KeyMarks {
   readonly #tables: (Float64Array | undefined)[] = [];
   readonly #counts = new Uint32Array(tableCount);
@@ -19,7 +23,10 @@ export class KeyMarks {
     return table?.[at] ? (table[at + 3] ?? null) : null;
   }
 
-  /** Sets the mark of a key, unless the key has one with a higher revision. Returns the discarded mark: the old one, or else `mark`. Returns null for a new key. */
+  /**
+   * Sets the mark of a key, unless the key has one with a higher revision. Returns the discarded
+   * mark: the old one, or else `mark`. Returns null for a new key.
+   */
   raise(key: Uint8Array, revision: number, mark: number): number | null {
     const digest = hash("sha256", key, "binary");
     const [high, low, number] = [halfOf(digest, 0), halfOf(digest, 6), digest.charCodeAt(12)];

@@ -47,7 +47,7 @@ export interface ChangedKeys {
   count: number;
 }
 
-/** A TTL group after its last change. The revision is 0 if the group is known only from its keys. */
+/** A TTL group after its last change. The revision is 0 if it is known only from its keys. */
 interface GroupState {
   readonly name: Uint8Array;
   readonly revision: number;
@@ -56,7 +56,10 @@ interface GroupState {
 
 /** Locates a moment that is not exactly the end of a segment. */
 export interface MomentCut {
-  /** The time of the last segment before the moment, or null if the clock has jumped since. The shards were polled after that time, so the segment may contain slightly later changes. */
+  /**
+   * The time of the last segment before the moment, or null if the clock has jumped since. The
+   * shards were polled after that time, so the segment may contain slightly later changes.
+   */
   readonly lateMs: number | null;
   /** Whether the moment lies inside the next segment, which covers `sinceMs` to `untilMs`. */
   readonly isInside: boolean;
@@ -78,7 +81,10 @@ export interface FoldOptions {
   readonly onSegment?: (() => void) | undefined;
 }
 
-/** Finds the last change of each key in a range of segments, in two passes. `find` records only where each such change is. `lastOf` reads the segments again and yields the changes. */
+/**
+ * Finds the last change of each key in a range of segments, in two passes. `find` records only
+ * where each such change is. `lastOf` reads the segments again and yields the changes.
+ */
 export class LastChanges {
   /** The changed keys, by `ChangeRecord.namespace`; see also `answersSection`. */
   readonly keys = new Map<number, ChangedKeys>();
@@ -100,7 +106,7 @@ export class LastChanges {
     this.#options = options;
   }
 
-  /** Reads and checks the segments. Throws an `ArchiveRefusal` if a wrong clock makes the moment ambiguous. */
+  /** Runs the first pass. Throws an `ArchiveRefusal` if a wrong clock hides the moment. */
   static async find(segments: SegmentRange, options: FoldOptions): Promise<LastChanges> {
     const found = new LastChanges(segments, options, (await segments.open(segments.last)).manifest);
     const bounds = options.cut ? await found.#boundsOf(options.cut) : null;
@@ -145,7 +151,11 @@ export class LastChanges {
     [this.whole, this.later] = isWhole ? [outline, []] : [this.whole, namespaces];
   }
 
-  /** Returns for each namespace the highest revision that was written by the moment. All changes up to it are applied, whatever their timestamps, so the state is consistent. Implausible timestamps are ignored. */
+  /**
+   * Returns for each namespace the highest revision that was written by the moment. All changes up
+   * to it are applied, whatever their timestamps, so the state is consistent. Implausible
+   * timestamps are ignored.
+   */
   async #boundsOf({ lateMs, isInside, sinceMs, untilMs }: MomentCut): Promise<Map<number, number>> {
     const { atMs, baseRevision } = this.#options;
     const { first, last } = this.#segments;
@@ -235,7 +245,7 @@ export class LastChanges {
     }
   }
 
-  /** Returns the time to live that remains at the moment. `remainingMs` was measured at `sinceMs`. */
+  /** Returns the time to live that remains at the moment. It was last measured at `sinceMs`. */
   timeLeft({ ttlMs, remainingMs }: RestoredTime, sinceMs: number): RestoredTime {
     const { atMs, steadyMs = 0 } = this.#options;
     return {

@@ -25,7 +25,10 @@ import type { Target } from "../targets/target.ts";
 import { openSegment } from "./open-segment.ts";
 import { newestPoints, type RestorePoint, verifyBaseOf } from "./points.ts";
 
-/** How far a standby has come: it has the state at the end of the segment `applied`. That segment may have expired, and is 0 before the first load. */
+/**
+ * How far a standby has come: it has the state at the end of the segment `applied`. That segment
+ * may have expired, and is 0 before the first load.
+ */
 export interface ChainPosition {
   readonly chain: string;
   readonly applied: number;
@@ -42,7 +45,7 @@ export interface NextStepOptions extends Pick<ChainScanOptions, "damaged"> {
   readonly keys: readonly BackupKey[];
   /** Like `damaged`, for a segment of the replicator's chain. */
   readonly unreadable?: number | undefined;
-  /** Whether backups without segments count as points, too. That needs a scan of the whole target. */
+  /** Whether backups without segments count as points, too. That needs a scan of the target. */
   readonly isThorough?: boolean;
   /** The value of `--cluster`. Branches that do not match it are ignored. */
   readonly given?: string | undefined;
@@ -57,12 +60,19 @@ export type ReplicationStep =
   | { readonly type: "current"; readonly atMs: number | null }
   /** No unbroken range of segments leads to the newest point, so it must be loaded from a base. */
   | { readonly type: "gap"; readonly point: RestorePoint; readonly reason: string }
-  /** The source has newer changes that cannot be applied yet. `isNewest` is true if the position is certainly the newest point that can be restored. */
+  /**
+   * The source has newer changes that cannot be applied yet. `isNewest` is true if the position is
+   * certainly the newest point that can be restored.
+   */
   | { readonly type: "blocked"; readonly reason: string; readonly isNewest: boolean }
-  /** The source has continued from a different state, so it may lack changes that the standby has. */
+  /** The source has continued from another state, so it may lack changes of the standby. */
   | { readonly type: "diverged"; readonly reason: string };
 
-/** Returns what a standby should do next. No step leaves the standby's branch, because a new branch means that the source may have lost changes. Throws the code `key` if the newest point needs another key. */
+/**
+ * Returns what a standby should do next. No step leaves the standby's branch, because a new branch
+ * means that the source may have lost changes. Throws the code `key` if the newest point needs
+ * another key.
+ */
 export async function nextStep(
   target: Target,
   position: ChainPosition,
@@ -115,7 +125,7 @@ async function mismatchAt(
     : null;
 }
 
-/** Returns the revision and stamp at the end of a segment. Uses its neighbours if it has expired. */
+/** Returns the revision and stamp at the end of a segment, even if the segment has expired. */
 async function endOf(
   chain: Chain,
   number: number,
@@ -212,7 +222,8 @@ async function stepInHistory(
   const { applied, revision: known } = position;
   const own = history.chains.find((it) => it.chain.name === chain.name);
   const at = await segmentManifest(chain, applied, options.signal);
-  // If the segment has expired, a later one bounds its revision. Otherwise an old backup could seem newer.
+  // If the segment has expired, a later one bounds its revision. Otherwise an old backup could seem
+  // newer.
   const later = own?.stretches.find(({ first }) => first > applied)?.start.lowest_revision;
   const end = own?.head && own.head.number >= applied ? own.head.manifest.revision : undefined;
   const bound = known ?? later ?? end;
@@ -304,7 +315,8 @@ function historiesAround(
   if (own !== undefined) {
     return { own, successors: usable.filter((it) => succeeds(it, own)) };
   }
-  // A branch has the number of its first chain, so an expired chain was in no branch above its number.
+  // A branch has the number of its first chain, so an expired chain was in no branch above its
+  // number.
   const [only, other] = usable.filter((it) => it.branch <= chain.number);
   const successors = usable.filter(
     (it) => it.branch > chain.number && (!only || succeeds(it, only)),

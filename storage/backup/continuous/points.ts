@@ -78,7 +78,7 @@ interface TimeMatch {
   readonly point: RestorePoint | null;
 }
 
-/** Without a lineage, the timestamps of this many segments on each side are checked for their order. */
+/** Without a lineage, this many segments on each side of a time are checked for their order. */
 const neighboursMax = 100;
 
 /** Scans a target for `findPoint`. If the cluster is known, the chains of others are not read. */
@@ -181,7 +181,11 @@ export function newestPoints(history: ClusterHistory): RestorePoint[] {
   });
 }
 
-/** Returns the backups that have a higher revision than a history, but may not descend from it. Their branch is unknown, or they were taken before its last chain began, as when the cluster was rolled back to an old copy. */
+/**
+ * Returns the backups that have a higher revision than a history, but may not descend from it.
+ * Their branch is unknown, or they were taken before its last chain began, as when the cluster was
+ * rolled back to an old copy.
+ */
 export function backupsOfUnknownDescent(history: ClusterHistory): BaseBackup[] {
   const { head, spans = [] } = history.chains.findLast((it) => it.head !== null) ?? {};
   const beginMs = Math.min(...spans.map((span) => span.from_ms), head?.untilMs ?? 0);
@@ -235,7 +239,11 @@ async function newestIntact(
   );
 }
 
-/** Returns a warning about backups with a later time but a lower revision than a point. Either a clock was wrong, or the cluster was rolled back to an old copy. Only a chain shows which, so this throws if there is none. */
+/**
+ * Returns a warning about backups with a later time but a lower revision than a point. Either a
+ * clock was wrong, or the cluster was rolled back to an old copy. Only a chain shows which, so this
+ * throws if there is none.
+ */
 function warningsAboutOrder({ backups, chains }: ClusterHistory, point: RestorePoint): string[] {
   const named = chains.flatMap(({ head }) => head?.manifest.lineage?.bases ?? []);
   const [newest] = point.bases;

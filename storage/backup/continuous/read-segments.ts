@@ -54,7 +54,7 @@ async function fetchSegment(
   };
 }
 
-/** Yields the records of a backup or segment in batches. A segment's `answer` records become changes. */
+/** Yields the records of a backup or segment in batches. A segment's answers become changes. */
 export async function* batchesOf(backup: Backup): AsyncGenerator<readonly BackupRecord[]> {
   for await (const { records } of backup.batches()) {
     const { manifest } = backup;

@@ -57,7 +57,7 @@ export async function readManifest(
   return { manifest: decodeManifest(path, content), content };
 }
 
-/** Checks the data files of a backup against its manifest. Returns the problem, or null. Needs no key. */
+/** Checks a backup's data files against its manifest, without a key. Null means intact. */
 export async function checkFiles(
   target: Target,
   { files }: Manifest,

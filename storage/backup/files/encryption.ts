@@ -72,7 +72,7 @@ export class Cipher {
     [this.#secret, this.salt] = [secret, salt];
   }
 
-  /** A value that distinguishes a wrong key from a damaged file. It reveals nothing about the key. */
+  /** Distinguishes a wrong key from a damaged file. It reveals nothing about the key. */
   get keyCheck(): string {
     return this.#keyFor("key check").toString("hex");
   }

@@ -1,6 +1,10 @@
-/** The part of a segment's manifest that describes its chain: its descent, its bases, and the behaviour of the clock. Only the newest lineage of a chain counts. Properties are named as in JSON. */
+/**
+ * The part of a segment's manifest that describes its chain: its descent, its bases, and the
+ * behaviour of the clock. Only the newest lineage of a chain counts. Properties are named as in
+ * JSON.
+ */
 export interface Lineage {
-  /** A random id. The cluster records it before it stores the segment, to recognise its own segments. */
+  /** A random id. The cluster records it first, and so can recognise its own segment later. */
   readonly stamp: string;
   /** The number of the first chain of its branch. */
   readonly branch: number;
@@ -43,7 +47,10 @@ export interface BaseReference {
   readonly at_ms: number;
 }
 
-/** A period in which the wall clock did not jump. The newest segment was `first` at `from_ms`, and `last` at `until_ms`. */
+/**
+ * A period in which the wall clock did not jump. The newest segment was `first` at `from_ms`, and
+ * `last` at `until_ms`.
+ */
 export interface ClockSpan {
   readonly first: number;
   readonly last: number;
@@ -75,7 +82,7 @@ export interface ClusterPoll {
   /** The newest segment after this poll. */
   readonly segment: number;
   readonly atMs: number;
-  /** Monotonic time since the end of the last span. Null if another process has written that span. */
+  /** Monotonic time since the end of the last span. Null if another process wrote that span. */
   readonly elapsedMs: number | null;
   readonly intervalMs: number;
   /** The retention period. Spans within it should not be dropped. */

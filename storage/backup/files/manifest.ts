@@ -45,7 +45,7 @@ export interface Manifest {
   readonly shards: number;
   /** The counts of the `end` record, which release 0.4.0 checks. For users, see `contentsOf`. */
   readonly counts: RecordCounts;
-  /** How many of `counts.answers` only carry the state of a job or a user's settings. Absent if 0. */
+  /** How many of `counts.answers` only carry a job's state or a user's settings. Absent if 0. */
   readonly attachments?: number;
   /** Size of the records before compression. */
   readonly record_bytes: number;

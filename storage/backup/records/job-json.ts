@@ -16,7 +16,7 @@ export const jobJsonForm = `an object with the integers attempts and delay_ms (u
 const restMsMax = delayMsMax + 86_400_000;
 const attemptsMax = 2 ** 32;
 
-/** Converts a state to JSON. A job without attempts left becomes a dead letter at its next failure. */
+/** Converts a state to JSON. A job with no attempts left is dead after one more failure. */
 export function jobJson({ attempts, error, delayMs, atMs }: QueueJobState): JobJson {
   return {
     attempts,

@@ -1,4 +1,8 @@
-/** The final segment of a switchover contains the held locks. Each is encoded as an `answer` record: the commands of older releases pass those on to a standby, but would treat a new type of record as damage. */
+/**
+ * The final segment of a switchover contains the held locks. Each is encoded as an `answer` record:
+ * the commands of older releases pass those on to a standby, but would treat a new type of record
+ * as damage.
+ */
 import { hash } from "node:crypto";
 import { Revision } from "../../../cluster/types.ts";
 import { struct, text, versioned } from "../../codec/fields.ts";
@@ -22,7 +26,7 @@ const stampedField = versioned(
 
 /** Prefix of the fingerprint that marks a lock. A real fingerprint is a hash, and has no colon. */
 const mark = "lock:";
-/** A time in the far future. Readers drop old answers, but a lock must stay however long it waits. */
+/** A time in the far future: readers drop old answers, but a lock must stay at any age. */
 const agelessMs = 2 ** 48;
 /** With revision 0, that time does not affect which changes belong to a moment. */
 const revision = Revision(0);

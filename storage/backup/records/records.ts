@@ -1,6 +1,4 @@
 import type { Revision } from "../../../cluster/types.ts";
-import * as field from "../../codec/fields.ts";
-import { ByteWriter, CodecError, decodeWith } from "../../codec/wire-codec.ts";
 import { roleField, userField, wholeUserField } from "../../access/access-codec.ts";
 import {
   type AccessRole,
@@ -10,6 +8,15 @@ import {
   type UserSettings,
 } from "../../access/access.ts";
 import { contentTypeField } from "../../codec/content-types.ts";
+import * as field from "../../codec/fields.ts";
+import { ByteWriter, CodecError, decodeWith } from "../../codec/wire-codec.ts";
+import {
+  type MaybeJob,
+  type QueueJobState,
+  readJobState,
+  withJob,
+  writeJobState,
+} from "../../commands/job-state.ts";
 import {
   manifestField,
   type MaybeLarge,
@@ -37,13 +44,6 @@ import {
   type SegmentRecord,
   settingsOfAnswer,
 } from "./segment-records.ts";
-import {
-  type MaybeJob,
-  type QueueJobState,
-  readJobState,
-  withJob,
-  writeJobState,
-} from "../../commands/job-state.ts";
 
 /**
  * One item of a backup. Records name no shard, so they fit a cluster with any number of shards.
@@ -177,7 +177,8 @@ export const recordField: field.Field<BackupRecord> = field.union<BackupRecord>(
   key: {
     code: 6,
     fields: keyField,
-    // Only for requests and temporary folds, because release 0.4.0 cannot read it; see `answerOfJob`.
+    // Only for requests and temporary folds, because release 0.4.0 cannot read it; see
+    // `answerOfJob`.
     later: { code: 17, isNeeded: ({ job }) => job !== undefined, fields: keyField },
   },
   answer: {
@@ -398,7 +399,7 @@ export function decodeBlock(block: Buffer): BackupRecord[] {
   return records;
 }
 
-/** Returns the size of the record at `at` with its length prefix, or of the prefix if that is cut off. */
+/** Returns the size of the record at `at` with its length prefix, or of a cut-off prefix. */
 export function frameBytesAt(input: Buffer, at: number): number {
   const length = at + lengthBytes <= input.length ? input.readUInt32BE(at) : 0;
   if (length > recordBytesMax) {

@@ -2,10 +2,10 @@ import { settingsField } from "../../access/access-codec.ts";
 import type { User, UserSettings } from "../../access/access.ts";
 import * as field from "../../codec/fields.ts";
 import { decodeWith, encodeWith } from "../../codec/wire-codec.ts";
+import { type QueueJobState, jobStateField } from "../../commands/job-state.ts";
 import type { RestoredAnswer } from "../../commands/restore-commands.ts";
 import { type FeedAnswer, type FeedChange, feedChangeField } from "../../feed/changes.ts";
 import { type NamedSettings, settingsFields } from "./namespace-records.ts";
-import { type QueueJobState, jobStateField } from "../../commands/job-state.ts";
 
 /** A change in a segment. That of a large value follows its `upload` and all its chunks. */
 export interface ChangeRecord {

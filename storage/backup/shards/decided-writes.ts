@@ -3,10 +3,10 @@ import type { Revision } from "../../../cluster/types.ts";
 import type { TransactionOperation } from "../../commands/commands.ts";
 import type { CommitDecision } from "../../commands/transaction-commands.ts";
 import { latin1Of } from "../../disk/key-ranges.ts";
-import { planDecided } from "../../machine/keys/branch-plan.ts";
-import { type BranchOperation, withHolders } from "../../machine/locks/claims.ts";
 import type { FrozenShard } from "../../machine/frozen-shard.ts";
+import { planDecided } from "../../machine/keys/branch-plan.ts";
 import { decodeStoredRecord, type StoredRecord } from "../../machine/keys/key-table.ts";
+import { type BranchOperation, withHolders } from "../../machine/locks/claims.ts";
 import { type ClaimState, decodeStoredLock } from "../../machine/locks/lock-row.ts";
 import { stateTable } from "../../state/state-tables.ts";
 import { isLateCopy, partOf } from "../../transactions/rows.ts";
@@ -22,8 +22,9 @@ export interface DecidedKey {
 }
 
 /**
- * The writes of committed transactions that a frozen shard has not applied yet, in the order of their keys.
- * New values are computed one at a time, so appends to large values need no memory before that.
+ * The writes of committed transactions that a frozen shard has not applied yet, in the order of
+ * their keys. New values are computed one at a time, so appends to large values need no memory
+ * before that.
  */
 export class DecidedWrites {
   /** The lowest key is the last. */
@@ -69,7 +70,10 @@ export class DecidedWrites {
   }
 }
 
-/** Like `withHolders`, but also decides which deletions of claimed jobs `txn_finish` will skip. Reads only those jobs. The operations on each key keep their order. */
+/**
+ * Like `withHolders`, but also decides which deletions of claimed jobs `txn_finish` will skip.
+ * Reads only those jobs. The operations on each key keep their order.
+ */
 async function withClaims(
   shard: FrozenShard,
   operations: readonly TransactionOperation[],

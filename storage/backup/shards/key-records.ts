@@ -30,7 +30,11 @@ const wholeTimes: KeyTimes = { remainingMs: null, delayMs: null };
 /** No TTL group has this id. */
 const unknownGroup = Revision(Number.MAX_SAFE_INTEGER);
 
-/** Reads the TTL groups and keys of a frozen shard as records. It merges the tables of keys, deadlines and delays with the decided writes, which are all sorted by key. Inconsistent rows are no error here: the digest reveals them, and an operator may have accepted them. */
+/**
+ * Reads the TTL groups and keys of a frozen shard as records. It merges the tables of keys,
+ * deadlines and delays with the decided writes, which are all sorted by key. Inconsistent rows are
+ * no error here: the digest reveals them, and an operator may have accepted them.
+ */
 export class KeyRecords {
   readonly #shard: FrozenShard;
   readonly #intact: IntactRows;
@@ -203,7 +207,10 @@ class DeadlineCursor {
   }
 }
 
-/** Rethrows only failures of the store. Any other exception in a decided transaction is a bug that also halts the shard, and the backup must then still save the other keys. */
+/**
+ * Rethrows only failures of the store. Any other exception in a decided transaction is a bug that
+ * also halts the shard, and the backup must then still save the other keys.
+ */
 function unlessStoreFailure(error: unknown): undefined {
   if (error instanceof StoreFailure) {
     throw error;

@@ -60,7 +60,11 @@ interface Renewal {
   send<T>(request: () => Promise<T>): Promise<T>;
 }
 
-/** Retries a refused request with fresh credentials if a file of the AWS tools has changed, and keeps them if the retry succeeds. The library reads each file only once, and a changed file may be half written. */
+/**
+ * Retries a refused request with fresh credentials if a file of the AWS tools has changed, and
+ * keeps them if the retry succeeds. The library reads each file only once, and a changed file may
+ * be half written.
+ */
 async function renewingCredentials(make: ProviderMaker): Promise<Renewal> {
   let settings = {};
   const sourceOf = (version: string) => ({

@@ -1,4 +1,4 @@
-import type { ShardState } from "./state.ts";
+import type { ShardState } from "./evidence.ts";
 
 /** Returns the numbers of the first few shards as text. */
 export function shardNames(shards: readonly Pick<ShardState, "id" | "namespace">[]): string {
