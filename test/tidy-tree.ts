@@ -16,7 +16,7 @@ const shipped = /^(client|cluster|server|storage)\//;
 export const treeRules = {
   /** Files must not import each other in a cycle. */
   cycles: checkCycles,
-  /** An exported name of a class, or of a type of the server, must have one meaning. */
+  /** An exported class, and within the client or the server any type, must have a unique name. */
   sharedNames: checkSharedNames,
   /** Folders with source files must have a README.md. */
   readmes: checkReadmes,
@@ -79,13 +79,10 @@ function checkSharedNames(files: readonly SourceFile[]): readonly Finding[] {
   return [...Map.groupBy(declared, ({ name }) => name).values()].flatMap((all) =>
     all.flatMap(({ path, line, kind, name }, at) => {
       // The client describes the answers of the server with types of its own.
-      const other = all
-        .slice(0, at)
-        .find((it) =>
-          it.path.startsWith("client/")
-            ? it.kind === "class" && kind === "class"
-            : it.path !== path,
-        );
+      const other = all.slice(0, at).find((it) => {
+        const isAcross = it.path.startsWith("client/") !== path.startsWith("client/");
+        return isAcross ? it.kind === "class" && kind === "class" : it.path !== path;
+      });
       return other ? [{ path, line, what: `${other.path} also exports ${name}` }] : [];
     }),
   );

@@ -386,6 +386,11 @@ describe("A planted violation in the tree is found:", () => {
       }).length;
     assert.deepEqual([count("client", "class"), count("cluster", "interface")], [1, 1]);
     assert.equal(count("client", "interface"), 0);
+    const twice = {
+      "client/a.ts": "export type Plan = 1;",
+      "client/b.ts": "export type Plan = 2;",
+    };
+    assert.equal(foundInTree("sharedNames", twice).length, 1);
   });
 
   test("a folder without a README.md", () => {

@@ -107,9 +107,9 @@ export function expressSessionStore<Store extends object>(
   return Object.assign(store, storeOf(sessions));
 }
 
-/** Races after which a save gives way to another change of its generation. */
-const racesBeforeGivingWay = 10;
-/** Races after which a save fails. */
+/** Conflicts after which a save may be dropped in favour of a concurrent one; see `Call.yields`. */
+const conflictsBeforeYielding = 10;
+/** Conflicts after which a save fails. */
 const saveAttemptsMax = 100;
 /** A key outlasts its cookie by up to this time, so a slow request can tell expiry from logout. */
 const graceMsMax = 60_000;
@@ -133,8 +133,11 @@ interface Call {
   readonly isBlind?: boolean;
   /** The least time for which the key stays, whatever its cookie says. */
   readonly ttlMsMin?: number;
-  /** Whether the call may count as made just before a write that has won against it. */
-  readonly givesWay?: "always" | "to changes" | "never";
+  /**
+   * After many conflicts, the call may count as applied just before the write that has won, and so
+   * be dropped: always, only if that write has changed the data and not just the cookie, or never.
+   */
+  readonly yields?: "always" | "to changes" | "never";
 }
 
 class Sessions {
@@ -155,7 +158,7 @@ class Sessions {
   }
 
   async get(id: string): Promise<Session | null> {
-    const found = await this.#add(id, { change: () => undefined, givesWay: "always" });
+    const found = await this.#add(id, { change: () => undefined, yields: "always" });
     const session = this.#live(found);
     if (session !== null) {
       Reflect.deleteProperty(session, idMember);
@@ -164,7 +167,10 @@ class Sessions {
     return session;
   }
 
-  /** Keeps the key of a long request, whose save would take a missing key for a logout. */
+  /**
+   * Keeps the key alive during a long request, whose save would mistake an expired key for a
+   * logout.
+   */
   holdDuring({ sessionID: id, res }: Request, { cookie }: Session): void {
     const delayMs = timeOf(cookie?.expires) - Date.now() + graceOf(cookie) / 2;
     if (id !== undefined && res?.closed === false && delayMs < holdMs) {
@@ -179,10 +185,10 @@ class Sessions {
     if (!("req" in session && this.lifetimes.has(id, session))) {
       await this.#add(id, { change: () => text, isBlind: true });
     } else {
-      const cookieOver = this.#cookieOver(id, session);
+      const chooseCookie = this.#cookieChooser(id, session);
       await this.#add(id, {
-        change: (stored) => (stored === null ? undefined : withCookie(text, cookieOver(stored))),
-        givesWay: this.lifetimes.isChosen(id, session) ? "never" : "to changes",
+        change: (stored) => (stored === null ? undefined : withCookie(text, chooseCookie(stored))),
+        yields: this.lifetimes.isChosen(id, session) ? "never" : "to changes",
       });
     }
     this.lifetimes.saved(id, session);
@@ -193,7 +199,7 @@ class Sessions {
     const isRegenerated = generationOf(id, session) !== generation;
     const isTouch = !isRegenerated && session.isModified?.() === false;
     const isChosen = isRegenerated || this.lifetimes.isChosen(id, session);
-    const cookieOver = this.#cookieOver(id, session);
+    const chooseCookie = this.#cookieChooser(id, session);
     let cookie: Cookie | undefined;
     await this.#add(id, {
       change: (stored) => {
@@ -201,14 +207,14 @@ class Sessions {
           const error = new Error("the session has been destroyed or regenerated");
           throw Object.assign(error, { code: "ENOENT" });
         }
-        // The cookie of a changed session from an unknown source is meant as it is.
+        // Keep the cookie of a changed session as it is if the store has not loaded that session.
         if (isRegenerated || !(isTouch || "sessionId" in session)) {
           return text;
         }
-        cookie = cookieOver(stored);
+        cookie = chooseCookie(stored);
         return withCookie(isTouch ? stored : text, cookie);
       },
-      givesWay: isChosen ? "never" : isTouch ? "always" : "to changes",
+      yields: isChosen ? "never" : isTouch ? "always" : "to changes",
     });
     // The plugin sends this cookie to the browser next.
     if (
@@ -221,11 +227,13 @@ class Sessions {
   }
 
   async touch(id: string, session: Session): Promise<void> {
-    const cookieOver = this.#cookieOver(id, session);
+    const chooseCookie = this.#cookieChooser(id, session);
     await this.#add(id, {
       change: (stored) =>
-        stored !== null && this.#live(stored) ? withCookie(stored, cookieOver(stored)) : undefined,
-      givesWay: this.lifetimes.isChosen(id, session) ? "never" : "always",
+        stored !== null && this.#live(stored)
+          ? withCookie(stored, chooseCookie(stored))
+          : undefined,
+      yields: this.lifetimes.isChosen(id, session) ? "never" : "always",
     });
   }
 
@@ -319,10 +327,10 @@ class Sessions {
       const data = lost === 0 ? undefined : withCookie(entry.text(), undefined);
       firstData ??= data;
       const ways = ["always", ...(data === firstData ? [] : ["to changes"])];
-      const givesWay =
-        lost >= racesBeforeGivingWay &&
-        calls.every(({ call }) => ways.includes(call.givesWay ?? ""));
-      if (givesWay || (await this.#client.cas(key, entry.revision, text, options)).swapped) {
+      const yields =
+        lost >= conflictsBeforeYielding &&
+        calls.every(({ call }) => ways.includes(call.yields ?? ""));
+      if (yields || (await this.#client.cas(key, entry.revision, text, options)).swapped) {
         return answer();
       }
     }
@@ -334,7 +342,7 @@ class Sessions {
    * Returns a function that chooses between the present cookie of a request and a stored one. The
    * later expiry wins, unless the request has chosen another lifetime.
    */
-  #cookieOver(id: string, session: Session): (stored: string) => Cookie | undefined {
+  #cookieChooser(id: string, session: Session): (stored: string) => Cookie | undefined {
     const own = parse(JSON.stringify({ cookie: session.cookie }));
     const isChosen = this.lifetimes.isChosen(id, session);
     return (text) => {

@@ -1,4 +1,7 @@
-/** Keeps the order of calls that are not awaited, as a store in memory does. */
+/**
+ * Keeps the order of calls that are not awaited, as a store in memory does. A turn is a batch of
+ * calls for one key that are answered together.
+ */
 import { FlotillaError, NotDoneError } from "../base/errors.ts";
 import { now } from "../base/time.ts";
 
@@ -21,7 +24,7 @@ interface Turn<Call, Result> {
   end: Promise<unknown>;
 }
 
-/** While turns fail, one that has waited this long fails without a request. */
+/** During an outage, a turn that has waited this long fails without a request. */
 const waitMsMax = 5000;
 
 /**

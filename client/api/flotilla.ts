@@ -1,4 +1,4 @@
-import { stoppable, stoppableRuns } from "../base/cancellation.ts";
+import { stoppable, stoppableBatches } from "../base/cancellation.ts";
 import { badRequest, type FlotillaError } from "../base/errors.ts";
 import type {
   DeleteResult,
@@ -266,7 +266,7 @@ export class FlotillaClient implements AsyncDisposable {
 
   /** Lists entries in the order of their keys. Reads them in pages, while the loop runs. */
   list(given: ListOptions = {}): AsyncGenerator<Entry> {
-    return stoppableRuns(
+    return stoppableBatches(
       given?.signal ? [given.signal] : [],
       (signal) => listEntries(this.#caller, { ...checkOptions("list", given), signal }),
       (signal) => signal.throwIfAborted(),

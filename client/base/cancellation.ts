@@ -42,7 +42,7 @@ export function stoppable<T>(
   signals: readonly AbortSignal[],
   start: (signal: AbortSignal) => AsyncIterable<T>,
 ): AsyncGenerator<T> {
-  return stoppableRuns(signals, async function* (signal) {
+  return stoppableBatches(signals, async function* (signal) {
     for await (const item of start(signal)) {
       yield [item];
     }
@@ -50,10 +50,10 @@ export function stoppable<T>(
 }
 
 /**
- * Like `stoppable`, for a generator of runs of items. The program gets the items one by one. After
- * an abort, `onAborted` is called in place of the next item, and the iteration ends.
+ * Like `stoppable`, for a generator that yields arrays. The program gets their items one by one.
+ * After an abort, `onAborted` is called in place of the next item, and the iteration ends.
  */
-export function stoppableRuns<T>(
+export function stoppableBatches<T>(
   signals: readonly AbortSignal[],
   start: (signal: AbortSignal) => AsyncIterable<Iterable<T>>,
   onAborted?: (signal: AbortSignal) => void,

@@ -9,8 +9,8 @@ import { PageSize } from "./page-size.ts";
 import { pagesOf, type PageReader } from "./pages.ts";
 
 /**
- * Lists entries in the order of their keys, in runs. A run is a page, or a part of one. An entry
- * whose large value is loaded is a run of its own, and is loaded when the run before it is done.
+ * Lists entries in the order of their keys. Each yielded array is a page, or a part of one. An
+ * entry with a large value is yielded alone, and is loaded only when the consumer asks for it.
  *
  * @param jobStates gets the `job_state` of each entry that has one
  */

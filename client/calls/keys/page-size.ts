@@ -2,7 +2,7 @@ import { FlotillaError } from "../../base/errors.ts";
 import { retryOnceIfRateLimited } from "../../connection/backoff.ts";
 import type { PageOptions } from "./pages.ts";
 
-/** The usual page, and the largest one that nodes allow by default. */
+/** The default size of a page, and the largest size that nodes allow by default. */
 const usualPageItems = 100;
 const longPageItems = 1000;
 /** Size of a long page. A slow link must carry it in time, and a user's limit must pay for it. */

@@ -1,5 +1,5 @@
 import { messageOf } from "../../../cluster/errors.ts";
-import { stoppableRuns } from "../../base/cancellation.ts";
+import { stoppableBatches } from "../../base/cancellation.ts";
 import {
   FlotillaError,
   hasCode,
@@ -20,17 +20,7 @@ import type { Permit } from "../../connection/combining/limiter.ts";
 import { checkMs, ConnectionReporter } from "../../connection/connection-state.ts";
 import { foreignAnswer } from "../../connection/failed-attempt.ts";
 import { parseEvents, type ServerSentEvent } from "../../connection/http/server-sent-events.ts";
-import {
-  answerNames,
-  documentOf,
-  entryOf,
-  headerNames,
-  keyOf,
-  keysOf,
-  text,
-  transactionIdOf,
-  watchPath,
-} from "../../connection/http/wire.ts";
+import * as wire from "../../connection/http/wire.ts";
 import type { Endpoint } from "../../connection/nodes/endpoint.ts";
 import { ErrorReporter } from "../../connection/transient-errors.ts";
 import { TlsError } from "../../connection/transport/transport.ts";
@@ -133,7 +123,7 @@ export function watch(
     };
     return eventsOf(state, hasListener ? Infinity : now() + caller.timeoutMs);
   };
-  return stoppableRuns(signalsOf(caller, options), start, () => {});
+  return stoppableBatches(signalsOf(caller, options), start, () => {});
 }
 
 async function* eventsOf(state: WatchState, giveUpMs: number): AsyncGenerator<WatchEvent[]> {
@@ -158,7 +148,7 @@ async function* eventsOf(state: WatchState, giveUpMs: number): AsyncGenerator<Wa
           best = null;
           tried.clear();
         }
-        yield* runsOf(state, events);
+        yield* batchesOf(state, events);
         if (isEnded()) {
           return;
         }
@@ -209,7 +199,7 @@ async function* eventsOf(state: WatchState, giveUpMs: number): AsyncGenerator<Wa
 
 /** Chooses the next node, and waits for the watch's turn to connect. Null if the wait has ended. */
 async function nextPermit({ caller, options, signal }: WatchState, tried: ReadonlySet<Endpoint>) {
-  const key = keysOf(options.key).slice(0, 1).map(keyBytes)[0] ?? null;
+  const key = wire.keysOf(options.key).slice(0, 1).map(keyBytes)[0] ?? null;
   await unlessAborted(caller.endpoints.discover(), [signal]).catch(() => {});
   return caller.permitToOpen(() => caller.endpoints.choose(key, tried, true), signal);
 }
@@ -237,8 +227,10 @@ function printRefusal({ caller, hasListener }: WatchState, error: unknown): void
   }
 }
 
-/** Yields the events to report. Those before an error or a large value are a run of their own. */
-async function* runsOf(state: WatchState, events: readonly ServerSentEvent[]) {
+/**
+ * Yields the events to report. It flushes them before an error, and before it loads a large value.
+ */
+async function* batchesOf(state: WatchState, events: readonly ServerSentEvent[]) {
   const { caller, options, signal, reporter } = state;
   const run: WatchEvent[] = [];
   for (const { name, id, data } of events) {
@@ -323,7 +315,7 @@ async function* receive(state: WatchState, { endpoint, release }: Permit) {
       connection.abort(foreignAnswer(endpoint.url));
       connection.signal.throwIfAborted();
     }
-    hasLiveness = answer.header(answerNames.liveness) === "true";
+    hasLiveness = answer.header(wire.answerNames.liveness) === "true";
     // A node that is cut off from the others accepts a watch, but has no changes to send.
     if (!hasLiveness && (!state.isSuspect || (await caller.direct.isReady(endpoint.url)))) {
       recordWorking(state);
@@ -341,11 +333,11 @@ async function* receive(state: WatchState, { endpoint, release }: Permit) {
 async function open(state: WatchState, endpoint: Endpoint, connection: AbortSignal) {
   const { caller, options, signal, position } = state;
   signal.throwIfAborted();
-  const resumed = position === undefined ? {} : { [headerNames.lastEventId]: position };
-  const headers = { ...resumed, [headerNames.liveness]: "true" };
+  const resumed = position === undefined ? {} : { [wire.headerNames.lastEventId]: position };
+  const headers = { ...resumed, [wire.headerNames.liveness]: "true" };
   return caller.direct.open(
     endpoint.url,
-    watchPath(options, position === undefined),
+    wire.watchPath(options, position === undefined),
     headers,
     connection,
   );
@@ -368,22 +360,22 @@ function eventOf(
 ): WatchEvent | null {
   switch (name) {
     case "put": {
-      const document = documentOf(JSON.parse(data));
-      const entry = entryOf(document);
-      return { type: "put", key: entry.key, entry, position, ...transactionIdOf(document) };
+      const document = wire.documentOf(JSON.parse(data));
+      const entry = wire.entryOf(document);
+      return { type: "put", key: entry.key, entry, position, ...wire.transactionIdOf(document) };
     }
     case "delete":
     case "expire": {
-      const document = documentOf(JSON.parse(data));
-      const revision = text(document["revision"]);
-      const bytes = keyOf(document);
+      const document = wire.documentOf(JSON.parse(data));
+      const revision = wire.text(document["revision"]);
+      const bytes = wire.keyOf(document);
       return {
         type: name,
         key: decodeUtf8(bytes),
         ...("key64" in document && { keyBytes: bytes }),
         revision,
         position,
-        ...transactionIdOf(document),
+        ...wire.transactionIdOf(document),
       };
     }
     case "synced":
@@ -392,9 +384,9 @@ function eventOf(
     case "progress":
       return isSynced ? null : { type: "synced", position };
     case "error": {
-      const problem = documentOf(JSON.parse(data));
-      const message = text(problem["detail"] ?? problem["title"]);
-      throw new NotDoneError({ code: text(problem["code"]), message, problem });
+      const problem = wire.documentOf(JSON.parse(data));
+      const message = wire.text(problem["detail"] ?? problem["title"]);
+      throw new NotDoneError({ code: wire.text(problem["code"]), message, problem });
     }
     default:
       return null;

@@ -1,4 +1,7 @@
-/** Reads streams of all kinds, and refuses those whose bytes somebody else has taken. */
+/**
+ * Reads web streams, streams of Node.js and async iterables. It refuses a stream that has been read
+ * already, because that would look empty and replace a value with 0 bytes.
+ */
 import { bytesOf, encodeValue } from "../../base/values.ts";
 
 /** Bytes that arrive in pieces: a web stream, a stream of Node.js, or any async iterable. */

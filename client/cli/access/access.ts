@@ -9,15 +9,7 @@ import { resultOf, type CamelCased } from "../../../cluster/documents/schema.ts"
 import { FlotillaError, lacksRoute, upgradePending } from "../../base/errors.ts";
 import { callJson, type Caller } from "../../connection/caller.ts";
 import { segmentOf } from "../../connection/http/path-names.ts";
-import {
-  jsonBody,
-  listOf,
-  parseDocument,
-  paths,
-  rolePath,
-  text,
-  userPath,
-} from "../../connection/http/wire.ts";
+import * as wire from "../../connection/http/wire.ts";
 import { UsageError, type Input } from "../base/input.ts";
 import {
   formatOf,
@@ -35,7 +27,7 @@ type User = CamelCased<typeof userSchema>;
 
 /** Shows the user and the permissions of this client. */
 export async function whoami(input: Input, { caller }: Connection): Promise<void> {
-  const access = await callJson(caller, "GET", paths.access);
+  const access = await callJson(caller, "GET", wire.paths.access);
   if (formatOf(input) === "json") {
     printJson(access);
     return;
@@ -54,7 +46,7 @@ export async function whoami(input: Input, { caller }: Connection): Promise<void
 
 /** Lists all users with their roles, tokens and limits. */
 export async function listUsers(input: Input, { caller }: Connection): Promise<void> {
-  const users = listOf((await callJson(caller, "GET", paths.users))["users"]);
+  const users = wire.listOf((await callJson(caller, "GET", wire.paths.users))["users"]);
   if (formatOf(input) === "json") {
     printJson(users);
     return;
@@ -76,7 +68,7 @@ export async function listUsers(input: Input, { caller }: Connection): Promise<v
 
 /** Shows a user with its tokens. The tokens themselves are not stored anywhere. */
 export async function showUser(input: Input, { caller }: Connection): Promise<void> {
-  const user = await callJson(caller, "GET", userPath(input.argument(0)));
+  const user = await callJson(caller, "GET", wire.userPath(input.argument(0)));
   if (formatOf(input) === "json") {
     printJson(user);
     return;
@@ -101,7 +93,7 @@ export async function putUser(input: Input, { caller }: Connection): Promise<voi
   const user = await callJson(
     caller,
     "PUT",
-    userPath(input.argument(0)),
+    wire.userPath(input.argument(0)),
     {},
     { roles: input.rest },
   );
@@ -119,7 +111,7 @@ export async function limitUser(input: Input, { caller }: Connection): Promise<v
   } else if (operations === null && bytes === null) {
     throw new UsageError("give --operations, --bytes or both, or --remove");
   }
-  const path = userPath(input.argument(0), "/limit");
+  const path = wire.userPath(input.argument(0), "/limit");
   const user = await callJson(caller, "PUT", path, {}, { operations, bytes }).catch(explainOldNode);
   const { name, limit } = resultOf(userSchema, user);
   const shown = limit ? `this limit on each node: ${limitText(limit)}` : "no limit";
@@ -140,7 +132,7 @@ export async function addLogin(input: Input, { caller }: Connection): Promise<vo
   const user = input.argument(0);
   const issuer = input.argument(1);
   const body = { issuer, claims: input.rest.map(claimOf) };
-  const rule = await callJson(caller, "POST", userPath(user, "/logins"), {}, body).catch(
+  const rule = await callJson(caller, "POST", wire.userPath(user, "/logins"), {}, body).catch(
     explainOldNode,
   );
   const { id, claims } = resultOf(loginSchema, rule);
@@ -157,12 +149,12 @@ export async function listLogins(input: Input, { caller }: Connection): Promise<
   const [name] = input.args;
   const documents =
     name === undefined
-      ? listOf((await callJson(caller, "GET", paths.users))["users"])
-      : [await callJson(caller, "GET", userPath(name))];
+      ? wire.listOf((await callJson(caller, "GET", wire.paths.users))["users"])
+      : [await callJson(caller, "GET", wire.userPath(name))];
   if (formatOf(input) === "json") {
     printJson(
       documents.flatMap((it) =>
-        listOf(it["logins"] ?? []).map((rule) => ({ user: it["name"], ...rule })),
+        wire.listOf(it["logins"] ?? []).map((rule) => ({ user: it["name"], ...rule })),
       ),
     );
     return;
@@ -172,7 +164,7 @@ export async function listLogins(input: Input, { caller }: Connection): Promise<
 
 /** Deletes a login rule. */
 export async function deleteLogin(input: Input, { caller }: Connection): Promise<void> {
-  const path = userPath(input.argument(0), `/logins/${segmentOf(input.argument(1))}`);
+  const path = wire.userPath(input.argument(0), `/logins/${segmentOf(input.argument(1))}`);
   await remove(input, caller, path).catch(explainOldNode);
 }
 
@@ -206,7 +198,7 @@ function explainOldNode(cause: unknown): never {
 
 /** Deletes a user with its tokens, login rules and limit. */
 export async function deleteUser(input: Input, { caller }: Connection): Promise<void> {
-  await remove(input, caller, userPath(input.argument(0)));
+  await remove(input, caller, wire.userPath(input.argument(0)));
 }
 
 /**
@@ -215,17 +207,22 @@ export async function deleteUser(input: Input, { caller }: Connection): Promise<
 export async function createToken(input: Input, { caller }: Connection): Promise<void> {
   const ttl = input.text("ttl");
   const user = input.argument(0);
-  const request = { method: "POST", path: userPath(user, "/tokens"), kind: "write" } as const;
-  const create = () => caller.call({ ...request, ...jsonBody(ttl === undefined ? {} : { ttl }) });
+  const request = { method: "POST", path: wire.userPath(user, "/tokens"), kind: "write" } as const;
+  const create = () =>
+    caller.call({ ...request, ...wire.jsonBody(ttl === undefined ? {} : { ttl }) });
   const answer = await create().catch(async (error: unknown) => {
     if (!(error instanceof FlotillaError && error.code === "answer_not_kept")) {
       throw error;
     }
     // The only answer with the token was lost.
-    await callJson(caller, "DELETE", userPath(user, `/tokens/${text(error.problem["id"])}`));
+    await callJson(
+      caller,
+      "DELETE",
+      wire.userPath(user, `/tokens/${wire.text(error.problem["id"])}`),
+    );
     return create();
   });
-  const document = parseDocument(answer.body);
+  const document = wire.parseDocument(answer.body);
   const { id, token, expiresAt } = resultOf(newTokenSchema, document);
   if (answer.followsLostAnswer === true) {
     note(`An answer was lost, so there may be a second new token: see flotilla user show ${user}`);
@@ -235,7 +232,7 @@ export async function createToken(input: Input, { caller }: Connection): Promise
     await write(`${isJson ? JSON.stringify(document) : token}\n`);
   } catch (error) {
     // Nobody has this token, and it would take one of the user's two places.
-    const outcome = await callJson(caller, "DELETE", userPath(user, `/tokens/${id}`)).then(
+    const outcome = await callJson(caller, "DELETE", wire.userPath(user, `/tokens/${id}`)).then(
       () => "it is revoked",
       () => `it is still valid: flotilla token revoke ${user} ${id}`,
     );
@@ -251,12 +248,12 @@ export async function createToken(input: Input, { caller }: Connection): Promise
 /** Revokes a token. */
 export async function revokeToken(input: Input, { caller }: Connection): Promise<void> {
   const [user = "", id = ""] = input.args;
-  await remove(input, caller, userPath(user, `/tokens/${segmentOf(id)}`));
+  await remove(input, caller, wire.userPath(user, `/tokens/${segmentOf(id)}`));
 }
 
 /** Lists all roles with their permissions. */
 export async function listRoles(input: Input, { caller }: Connection): Promise<void> {
-  const roles = listOf((await callJson(caller, "GET", paths.roles))["roles"]);
+  const roles = wire.listOf((await callJson(caller, "GET", wire.paths.roles))["roles"]);
   if (formatOf(input) === "json") {
     printJson(roles);
     return;
@@ -272,7 +269,7 @@ export async function listRoles(input: Input, { caller }: Connection): Promise<v
 /** Creates a role, or replaces its permissions. */
 export async function putRole(input: Input, { caller }: Connection): Promise<void> {
   const grants = input.rest.map(grantOf);
-  const role = await callJson(caller, "PUT", rolePath(input.argument(0)), {}, { grants });
+  const role = await callJson(caller, "PUT", wire.rolePath(input.argument(0)), {}, { grants });
   const stored = resultOf(roleSchema, role);
   const allowed = stored.grants.map(grantText).join(" ") || "nothing";
   report(input, role, `${stored.name} allows: ${allowed}`);
@@ -280,7 +277,7 @@ export async function putRole(input: Input, { caller }: Connection): Promise<voi
 
 /** Deletes a role that no user has. */
 export async function deleteRole(input: Input, { caller }: Connection): Promise<void> {
-  await remove(input, caller, rolePath(input.argument(0)));
+  await remove(input, caller, wire.rolePath(input.argument(0)));
 }
 
 /** Reads a grant such as `app/=read,write`. Without a prefix, it is for all keys. */
@@ -307,7 +304,7 @@ async function remove(input: Input, caller: Caller, path: string): Promise<void>
     path,
     kind: "write",
   });
-  const answer = parseDocument(body);
+  const answer = wire.parseDocument(body);
   if (answer["deleted"] !== true && followsLostAnswer === true) {
     report(
       input,

@@ -4,15 +4,7 @@ import { isMachineName } from "../../../cluster/sharding/machines.ts";
 import { FlotillaError, hasCode } from "../../base/errors.ts";
 import { askCluster } from "../../calls/admin/cluster-view.ts";
 import { callJson, type Caller } from "../../connection/caller.ts";
-import {
-  jobPath,
-  listOf,
-  machinePath,
-  nodePath,
-  paths,
-  pathWith,
-  shardPath,
-} from "../../connection/http/wire.ts";
+import * as wire from "../../connection/http/wire.ts";
 import { Exit, exitCodes } from "../base/failure.ts";
 import { UsageError, type Input } from "../base/input.ts";
 import { formatOf, note, print, printJson, printTable, report } from "../base/output.ts";
@@ -34,8 +26,8 @@ export async function remove(input: Input, { caller }: Connection): Promise<void
 export async function undrain(input: Input, { caller }: Connection): Promise<void> {
   const { name, isMachine } = await subjectOf(input, caller, "undrain");
   const answer = isMachine
-    ? await callForMachine(caller, "POST", machinePath(name, "/undrain"))
-    : await callJson(caller, "POST", nodePath(name, "/undrain"));
+    ? await callForMachine(caller, "POST", wire.machinePath(name, "/undrain"))
+    : await callJson(caller, "POST", wire.nodePath(name, "/undrain"));
   report(input, answer, `${isMachine ? "the machine " : ""}${name} can have replicas again`);
 }
 
@@ -48,7 +40,7 @@ export async function canStop(input: Input, { caller }: Connection): Promise<voi
   if (query.id.length > 0) {
     await nameOthers(caller, "can-stop", query.id, query.machine);
   }
-  const answer = await callJson(caller, "GET", pathWith(nodePath("can-stop"), query));
+  const answer = await callJson(caller, "GET", wire.pathWith(wire.nodePath("can-stop"), query));
   const { objections, canStopAlone: alone } = resultOf(canStopSchema, answer);
   process.exitCode = objections.length === 0 ? 0 : 1;
   if (formatOf(input) === "json") {
@@ -71,7 +63,7 @@ export async function transfer(input: Input, { caller }: Connection): Promise<vo
   const answer = await callJson(
     caller,
     "POST",
-    pathWith(shardPath(shard, "/transfer"), { to: node }),
+    wire.pathWith(wire.shardPath(shard, "/transfer"), { to: node }),
   );
   report(input, answer, `${node} will lead shard ${shard}`);
 }
@@ -91,10 +83,10 @@ async function shardOfNamespace(caller: Caller, name: string): Promise<string> {
 export async function jobs(input: Input, { caller }: Connection): Promise<void> {
   const [id] = input.args;
   if (id !== undefined) {
-    await follow(input, caller, reconfigurationOf(await callJson(caller, "GET", jobPath(id))));
+    await follow(input, caller, reconfigurationOf(await callJson(caller, "GET", wire.jobPath(id))));
     return;
   }
-  const all = listOf((await callJson(caller, "GET", paths.jobs))["jobs"]);
+  const all = wire.listOf((await callJson(caller, "GET", wire.paths.jobs))["jobs"]);
   if (formatOf(input) === "json") {
     printJson(all);
     return;
@@ -119,19 +111,23 @@ export async function jobs(input: Input, { caller }: Connection): Promise<void> 
 /** Cancels a reconfiguration. Finished moves stay. */
 export async function cancel(input: Input, { caller }: Connection): Promise<void> {
   const id = input.argument(0);
-  await follow(input, caller, reconfigurationOf(await callJson(caller, "DELETE", jobPath(id))));
+  await follow(
+    input,
+    caller,
+    reconfigurationOf(await callJson(caller, "DELETE", wire.jobPath(id))),
+  );
 }
 
 async function vacate(input: Input, caller: Caller, command: "drain" | "remove"): Promise<void> {
   const { name, isMachine } = await subjectOf(input, caller, command);
   const [method, action] =
     command === "drain" ? (["POST", "/drain"] as const) : (["DELETE", ""] as const);
-  const path = pathWith((isMachine ? machinePath : nodePath)(name, action), {
+  const path = wire.pathWith((isMachine ? wire.machinePath : wire.nodePath)(name, action), {
     dry_run: input.has("dryRun"),
   });
   const start = async () =>
     isMachine
-      ? listOf((await callForMachine(caller, method, path))["jobs"]).map(reconfigurationOf)
+      ? wire.listOf((await callForMachine(caller, method, path))["jobs"]).map(reconfigurationOf)
       : reconfigurationOf(await callJson(caller, method, path));
   await runReconfigurations(input, caller, [start]);
 }

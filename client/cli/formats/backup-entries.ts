@@ -12,7 +12,7 @@ import { Entry } from "../../base/values.ts";
 import { bytesType } from "./items.ts";
 import { chunksOfFile } from "./large-values.ts";
 
-/** An entry, and the bytes of its large value. They can be read until the next run is. */
+/** An entry, and the bytes of its large value, which are readable until the next batch is read. */
 export interface ExportedKey {
   readonly entry: Entry;
   /** The `job_state` of the key, if it has one. */
@@ -20,7 +20,7 @@ export interface ExportedKey {
   readonly chunks?: AsyncIterable<Uint8Array>;
 }
 
-/** Yields the keys with a prefix from the stream of a backup, in runs. */
+/** Yields the keys with a prefix from the stream of a backup, in batches. */
 export async function* keysOfBackup(
   stream: AsyncIterable<Uint8Array>,
   prefix: Buffer,
@@ -36,7 +36,7 @@ export async function* keysOfBackup(
         if (record.type === "group") {
           remainingMs.set(nameOf(record), record.remainingMs);
         } else if (record.type === "upload" && isWanted(record.key)) {
-          spool = await nameless();
+          spool = await openTemporaryFile();
         } else if (record.type === "chunk") {
           await spool?.writeFile(record.bytes);
         } else if (record.type === "key" && isWanted(record.key)) {
@@ -64,7 +64,7 @@ export async function* keysOfBackup(
 }
 
 /** Opens a temporary file that disappears with the process. */
-async function nameless(): Promise<FileHandle> {
+async function openTemporaryFile(): Promise<FileHandle> {
   const folder = await mkdtemp(join(tmpdir(), "flotilla-export-"));
   return open(join(folder, "value"), "w+").finally(() => rm(folder, { recursive: true }));
 }

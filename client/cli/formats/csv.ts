@@ -48,39 +48,39 @@ function columnName(cell: string): string {
 /** Reads a table whose columns have the names of the fields of `export`. */
 export async function* readCsv(
   pieces: AsyncIterable<string>,
-  reading: ReadContext,
+  context: ReadContext,
   head: string,
 ): AsyncGenerator<ImportItem> {
   const header = findHeader(head);
   if (header === null) {
-    throw new FileLine(reading, 1).error("expected a header with the columns key and value");
+    throw new FileLine(context, 1).error("expected a header with the columns key and value");
   }
   if (/[^\s,;|"]/.test(head.slice(0, header.start))) {
-    reading.warn(`the header is on line ${header.line}; the text above it is not stored`);
+    context.warn(`the header is on line ${header.line}; the text above it is not stored`);
   }
   let names: readonly string[] | null = null;
-  for await (const [cells, place] of rowsOf(pieces, header, reading)) {
+  for await (const [cells, where] of rowsOf(pieces, header, context)) {
     if (names === null) {
       names = cells.map(columnName);
       const twice = names.find((name, at, all) => name !== "" && all.indexOf(name) < at);
       if (twice !== undefined) {
-        throw place.error(`there are two columns ${quoted(twice)}`);
+        throw where.error(`there are two columns ${quoted(twice)}`);
       }
     } else if (cells.some((cell) => cell.trim() !== "")) {
       if (/^\s|\s$/.test(cells[names.indexOf("key")] ?? "")) {
-        reading.warn("some keys begin or end with a space, which is part of the key");
+        context.warn("some keys begin or end with a space, which is part of the key");
       }
-      yield itemOf(cells, names, place);
+      yield itemOf(cells, names, where);
     }
   }
 }
 
-function itemOf(cells: readonly string[], names: readonly string[], place: FileLine): ImportItem {
+function itemOf(cells: readonly string[], names: readonly string[], where: FileLine): ImportItem {
   const isUnnamed = cells.some((cell, at) => cell !== "" && (names[at] ?? "") === "");
   if (isUnnamed || cells.length <= names.indexOf("value")) {
     const columns = names.filter((name) => name !== "").length;
     const advice = isUnnamed ? "; put a cell that contains the delimiter in quotes" : "";
-    throw place.error(
+    throw where.error(
       `the header has ${columns} columns, but this row has ${cells.length}${advice}`,
     );
   }
@@ -89,14 +89,14 @@ function itemOf(cells: readonly string[], names: readonly string[], place: FileL
       .map((cell, at) => [names[at] ?? "", cell] as const)
       .filter(([name, cell]) => cell !== "" || name === "value"),
   );
-  return place.item("key64" in fields ? fields : { key: "", ...fields });
+  return where.item("key64" in fields ? fields : { key: "", ...fields });
 }
 
 /** Yields the rows from the header on. Throws at a mistake, after the rows before it. */
 async function* rowsOf(
   pieces: AsyncIterable<string>,
   header: CsvHeader,
-  reading: ReadContext,
+  context: ReadContext,
 ): AsyncGenerator<[readonly string[], FileLine]> {
   const { parse } = await import("csv-parse");
   const rows: [readonly string[], FileLine][] = [];
@@ -108,7 +108,7 @@ async function* rowsOf(
     relax_column_count: true,
     max_record_size: itemCharactersMax,
     on_record: (cells) => {
-      rows.push([cells, new FileLine(reading, line)]);
+      rows.push([cells, new FileLine(context, line)]);
       line += cells.reduce((sum, cell) => sum + lineFeedsIn(cell), 1);
       return null;
     },
@@ -121,7 +121,7 @@ async function* rowsOf(
     );
     yield* rows.splice(0);
     if (error instanceof Error) {
-      throw new FileLine(reading, line).error(
+      throw new FileLine(context, line).error(
         causes[error.code ?? ""] ?? "the row is not valid CSV",
       );
     }

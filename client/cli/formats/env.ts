@@ -12,9 +12,9 @@ export const comment = /^\s*(#|$)/;
  */
 export async function* readEnv(
   pieces: AsyncIterable<string>,
-  reading: ReadContext,
+  context: ReadContext,
 ): AsyncGenerator<ImportItem> {
-  const lines = linesOf(pieces, reading);
+  const lines = linesOf(pieces, context);
   for await (const [line, place] of lines) {
     if (comment.test(line)) {
       continue;
@@ -59,7 +59,7 @@ async function quotedText(
 
 async function* linesOf(
   pieces: AsyncIterable<string>,
-  reading: ReadContext,
+  context: ReadContext,
 ): AsyncGenerator<[string, FileLine]> {
   let rest = "";
   let number = 1;
@@ -67,7 +67,7 @@ async function* linesOf(
     text
       .replace(/\r$/, "")
       .split("\r")
-      .map((line) => [line, new FileLine(reading, number++)]);
+      .map((line) => [line, new FileLine(context, number++)]);
   for await (const piece of pieces) {
     const [first = "", ...others] = piece.split("\n");
     rest += first;
@@ -76,7 +76,7 @@ async function* linesOf(
       rest = next;
     }
     if (rest.length > itemCharactersMax) {
-      throw new FileLine(reading, number).error("the line is too long");
+      throw new FileLine(context, number).error("the line is too long");
     }
   }
   yield* split(rest);

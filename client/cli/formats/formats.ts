@@ -38,9 +38,9 @@ export function fileFormatOf(text: string | undefined): FileFormat | undefined {
 export async function* readItems(
   chunks: AsyncIterable<Uint8Array>,
   format: FileFormat | undefined,
-  reading: ReadContext,
+  context: ReadContext,
 ): AsyncGenerator<ImportItem> {
-  const rest = decodeStream(decompressed(chunks, reading.name), reading.name);
+  const rest = decodeStream(decompressed(chunks, context.name), context.name);
   try {
     let head = "";
     let hasEnded = false;
@@ -50,11 +50,11 @@ export async function* readItems(
       head += next.done === true ? "" : next.value;
     }
     if (hasEnded && head.trim() === "") {
-      reading.warn("the file is empty");
+      context.warn("the file is empty");
       return;
     }
-    const read = readers[format ?? (await recognise(head, reading))];
-    yield* read(joined(head, rest), reading, head);
+    const read = readers[format ?? (await recognise(head, context))];
+    yield* read(joined(head, rest), context, head);
   } finally {
     await rest.return(undefined);
   }
@@ -65,13 +65,13 @@ async function* joined(head: string, rest: AsyncIterable<string>): AsyncGenerato
   yield* rest;
 }
 
-async function recognise(head: string, reading: ReadContext): Promise<FileFormat> {
+async function recognise(head: string, context: ReadContext): Promise<FileFormat> {
   const text = head.trimStart();
-  const place = new FileLine(reading, 1 + lineFeedsIn(head.slice(0, head.length - text.length)));
+  const where = new FileLine(context, 1 + lineFeedsIn(head.slice(0, head.length - text.length)));
   if (/^(\{|\[\s*[{\]]|$)/.test(text)) {
-    return recogniseJson(text, place);
+    return recogniseJson(text, where);
   }
-  if (/\.[ct]sv(\.gz)?$/i.test(reading.name)) {
+  if (/\.[ct]sv(\.gz)?$/i.test(context.name)) {
     return "csv";
   }
   const first = text.split(/[\r\n]/).find((line) => !comment.test(line));
@@ -83,15 +83,15 @@ async function recognise(head: string, reading: ReadContext): Promise<FileFormat
   if (findHeader(head) !== null) {
     return "csv";
   }
-  if (/\.env(\.gz)?$/i.test(reading.name)) {
+  if (/\.env(\.gz)?$/i.test(context.name)) {
     return "env";
   }
-  throw place.error(
+  throw where.error(
     `the format is unknown: ${quoted(text.split(/[\r\n]/, 1)[0])} is not valid JSON, NAME=value, or CSV with the columns key and value; --format takes ${formatNames}`,
   );
 }
 
-async function recogniseJson(text: string, place: FileLine): Promise<FileFormat> {
+async function recogniseJson(text: string, where: FileLine): Promise<FileFormat> {
   const isArray = text.startsWith("[");
   const starts = await firstMembers(isArray ? text.slice(1) : text);
   const has = (...names: readonly string[]): boolean => names.some((name) => starts.has(name));
@@ -108,7 +108,7 @@ async function recogniseJson(text: string, place: FileLine): Promise<FileFormat>
     return text === "" || has("key", "key64", "value", "export_start") ? "ndjson" : "json";
   }
   if (has("key") && !has("encoding", "content_type", "export_start", "ttl", "expires_in_ms")) {
-    throw place.error("use --format consul if the values are base64, or --format ndjson for text");
+    throw where.error("use --format consul if the values are base64, or --format ndjson for text");
   }
   return "ndjson";
 }

@@ -68,17 +68,17 @@ const meaningfulName = /^(op|keys?|values?)$|ttl|tll|expir|lease|enco?d|64|conte
 
 /** A line of a file. Its methods convert fields, and their errors name this line. */
 export class FileLine {
-  readonly #reading: ReadContext;
+  readonly #context: ReadContext;
   readonly line: number;
 
-  constructor(reading: ReadContext, line: number) {
-    this.#reading = reading;
+  constructor(context: ReadContext, line: number) {
+    this.#context = context;
     this.line = line;
   }
 
   /** Returns the error for a mistake in this line. */
   error(cause: string): FileError {
-    return new FileError(this.#reading.name, this.line, cause);
+    return new FileError(this.#context.name, this.line, cause);
   }
 
   /** Converts the fields of a line of `export`, or of a row with the same names. */
@@ -140,7 +140,7 @@ export class FileLine {
         const known = "key, key64, value, encoding, content_type, ttl, ttl_group and expires_in_ms";
         throw this.error(`the field ${quoted(name)} is unknown; the fields are ${known}`);
       }
-      this.#reading.warn(`the field ${quoted(name)} is unknown, and is not stored`);
+      this.#context.warn(`the field ${quoted(name)} is unknown, and is not stored`);
     }
   }
 

@@ -18,29 +18,29 @@ import { LargeValueParts } from "./large-value-parts.ts";
  */
 export async function* readExport(
   pieces: AsyncIterable<string>,
-  reading: ReadContext,
+  context: ReadContext,
 ): AsyncGenerator<ImportItem> {
   let unended = 0;
   let count = 0;
   let exported: number | null = null;
-  let last = new FileLine(reading, 1);
+  let last = new FileLine(context, 1);
   /** The large value whose parts are arriving. */
   let parts: LargeValueParts | null = null;
   try {
-    for await (const [fields, place] of objectsOf(new JsonReader(pieces, reading.name), reading)) {
+    for await (const [fields, where] of objectsOf(new JsonReader(pieces, context.name), context)) {
       if (parts !== null && fields["part"] !== undefined) {
-        await parts.add(fields, place);
+        await parts.add(fields, where);
       } else if (fields["part"] !== undefined && fields["value"] === undefined) {
-        throw place.error(
+        throw where.error(
           `this part of a value does not follow a line with "large", or is surplus`,
         );
       } else {
-        await dropIncomplete(parts, reading);
+        await dropIncomplete(parts, context);
         const isLarge = fields["large"] !== undefined && fields["value"] === undefined;
-        parts = isLarge ? new LargeValueParts(fields, place, reading.keepsLarge === true) : null;
+        parts = isLarge ? new LargeValueParts(fields, where, context.keepsLarge === true) : null;
         // An incomplete export without keys has only its first mark.
         if (!isLarge && (fields["export_start"] !== true || Object.keys(fields).length > 1)) {
-          yield place.item(fields);
+          yield where.item(fields);
           count++;
         }
       }
@@ -50,71 +50,71 @@ export async function* readExport(
         await parts.close();
         parts = null;
       }
-      last = place;
+      last = where;
       unended += fields["export_start"] === true ? 1 : 0;
       if (fields["export_count"] !== undefined) {
         unended--;
         exported = (exported ?? 0) + Number(fields["export_count"]);
       }
     }
-    await dropIncomplete(parts, reading);
+    await dropIncomplete(parts, context);
   } finally {
     await parts?.close();
   }
   if (unended > 0) {
     const cause = `the export is incomplete: it was cut off, and its last line is missing, or it lacks shards or damaged keys`;
-    if (!reading.mayBePartial) {
+    if (!context.mayBePartial) {
       throw last.error(`${cause}; --partial accepts such a file`);
     }
-    reading.warn(cause);
+    context.warn(cause);
   } else if (exported !== null && exported !== count) {
-    reading.warn(`the export had ${counted(exported, "key")}, but this file has ${count}`);
+    context.warn(`the export had ${counted(exported, "key")}, but this file has ${count}`);
   }
 }
 
 /** Refuses a large value whose last parts are missing, or leaves it out with `--partial`. */
-async function dropIncomplete(parts: LargeValueParts | null, reading: ReadContext): Promise<void> {
+async function dropIncomplete(parts: LargeValueParts | null, context: ReadContext): Promise<void> {
   if (parts === null) {
     return;
   }
   await parts.close();
   const cause = `the large value of ${quoted(String(parts.item.key))} is incomplete`;
-  if (!reading.mayBePartial) {
-    throw new FileLine(reading, parts.item.line).error(`${cause}; --partial leaves it out`);
+  if (!context.mayBePartial) {
+    throw new FileLine(context, parts.item.line).error(`${cause}; --partial leaves it out`);
   }
-  reading.warn(`${cause}, and is left out`);
+  context.warn(`${cause}, and is left out`);
 }
 
 /** Reads the output of `consul kv export`. */
 export async function* readConsul(
   pieces: AsyncIterable<string>,
-  reading: ReadContext,
+  context: ReadContext,
 ): AsyncGenerator<ImportItem> {
-  for await (const [fields, place] of objectsOf(new JsonReader(pieces, reading.name), reading)) {
+  for await (const [fields, where] of objectsOf(new JsonReader(pieces, context.name), context)) {
     // Consul's HTTP API has the same names with capitals.
     const { key = fields["Key"], value = fields["Value"], flags = fields["Flags"] } = fields;
     if (Number(flags ?? 0) !== 0) {
-      reading.warn("some keys have flags, which are not stored");
+      context.warn("some keys have flags, which are not stored");
     }
-    yield bytesItem(place.text(key, "key"), value, place);
+    yield bytesItem(where.text(key, "key"), value, where);
   }
 }
 
 /** Reads the output of `etcdctl get -w json`, or only the objects of its list `kvs`. */
 export async function* readEtcd(
   pieces: AsyncIterable<string>,
-  reading: ReadContext,
+  context: ReadContext,
 ): AsyncGenerator<ImportItem> {
-  const reader = new JsonReader(pieces, reading.name);
+  const reader = new JsonReader(pieces, context.name);
   for await (const _ of documentsOf(reader)) {
-    const place = new FileLine(reading, reader.line);
+    const where = new FileLine(context, reader.line);
     const fields: Record<string, unknown> = {};
     let hasList = false;
     for await (const name of reader.names()) {
       if (name === "kvs") {
         hasList = true;
         for await (const _ of reader.elements()) {
-          yield etcdItem(...(await objectOf(reader, reading)), reading);
+          yield etcdItem(...(await objectOf(reader, context)), context);
         }
       } else {
         const { value } = await reader.value();
@@ -124,51 +124,51 @@ export async function* readEtcd(
       }
     }
     if (fields["more"] === true) {
-      reading.warn("etcd has more keys than this file: etcdctl was called with a limit");
+      context.warn("etcd has more keys than this file: etcdctl was called with a limit");
     }
     if (!hasList && fields["header"] === undefined) {
-      yield etcdItem(fields, place, reading);
+      yield etcdItem(fields, where, context);
     }
   }
 }
 
 function etcdItem(
   { key, value, lease }: ItemFields,
-  place: FileLine,
-  reading: ReadContext,
+  where: FileLine,
+  context: ReadContext,
 ): ImportItem {
   if (Number(lease ?? 0) !== 0) {
-    reading.warn("some keys have a lease, whose time is not in the file; they will not expire");
+    context.warn("some keys have a lease, whose time is not in the file; they will not expire");
   }
   if (value === undefined) {
-    reading.warn("some keys have no value, and get an empty one; --keys-only omits all values");
+    context.warn("some keys have no value, and get an empty one; --keys-only omits all values");
   }
-  return bytesItem(place.base64(key, "key"), value ?? "", place);
+  return bytesItem(where.base64(key, "key"), value ?? "", where);
 }
 
-function bytesItem(key: Buffer, value: unknown, place: FileLine): ImportItem {
-  const bytes = place.base64(value === null ? "" : value, "value");
-  return { key, value: bytes, contentType: bytesType, ttlMs: null, line: place.line };
+function bytesItem(key: Buffer, value: unknown, where: FileLine): ImportItem {
+  const bytes = where.base64(value === null ? "" : value, "value");
+  return { key, value: bytes, contentType: bytesType, ttlMs: null, line: where.line };
 }
 
 /** Reads one object whose names are the keys. Numbers and booleans keep their spelling. */
 export async function* readObject(
   pieces: AsyncIterable<string>,
-  reading: ReadContext,
+  context: ReadContext,
 ): AsyncGenerator<ImportItem> {
-  const reader = new JsonReader(pieces, reading.name);
+  const reader = new JsonReader(pieces, context.name);
   for await (const key of reader.names()) {
     const { value, text, line } = await reader.value();
-    const place = new FileLine(reading, line);
+    const where = new FileLine(context, line);
     if (typeof value === "object") {
       const cause = `the value of ${quoted(key)} must be text, a number or a boolean`;
-      throw place.error(`${cause}, not ${quoted(value)}`);
+      throw where.error(`${cause}, not ${quoted(value)}`);
     }
-    yield place.item({ key, value: typeof value === "string" ? value : text });
+    yield where.item({ key, value: typeof value === "string" ? value : text });
   }
   if ((await reader.peek()) !== null) {
     const cause = `more text follows the JSON object; lines need the fields "key" and "value"`;
-    throw new FileLine(reading, reader.line).error(cause);
+    throw new FileLine(context, reader.line).error(cause);
   }
 }
 
@@ -185,18 +185,18 @@ async function* documentsOf(reader: JsonReader): AsyncGenerator<void> {
 
 async function* objectsOf(
   reader: JsonReader,
-  reading: ReadContext,
+  context: ReadContext,
 ): AsyncGenerator<[ItemFields, FileLine]> {
   for await (const _ of documentsOf(reader)) {
-    yield await objectOf(reader, reading);
+    yield await objectOf(reader, context);
   }
 }
 
-async function objectOf(reader: JsonReader, reading: ReadContext): Promise<[ItemFields, FileLine]> {
+async function objectOf(reader: JsonReader, context: ReadContext): Promise<[ItemFields, FileLine]> {
   const { value, text, line } = await reader.value();
-  const place = new FileLine(reading, line);
+  const where = new FileLine(context, line);
   if (typeof value !== "object" || value === null || Array.isArray(value)) {
-    throw place.error(`expected a JSON object, but found ${quoted(value)}`);
+    throw where.error(`expected a JSON object, but found ${quoted(value)}`);
   }
   // Each name ends with a quote and a colon, so most lines need no closer look.
   if ((text.match(/(?<![^\\]\\)"\s*:/g)?.length ?? 0) > Object.keys(value).length) {
@@ -206,8 +206,8 @@ async function objectOf(reader: JsonReader, reading: ReadContext): Promise<[Item
       return each !== last && each.text !== last?.text;
     });
     if (lost !== undefined) {
-      throw place.error(`${quoted(lost[0])} is given twice`);
+      throw where.error(`${quoted(lost[0])} is given twice`);
     }
   }
-  return [value as ItemFields, place];
+  return [value as ItemFields, where];
 }

@@ -14,7 +14,7 @@ import { chunksOfFile } from "./large-values.ts";
 export class LargeValueParts {
   readonly item: ImportItem;
   readonly #head: ItemFields;
-  readonly #place: FileLine;
+  readonly #where: FileLine;
   readonly #large: NonNullable<ImportItem["large"]>;
   readonly #isKept: boolean;
   readonly #hash = createHash("sha256");
@@ -22,18 +22,18 @@ export class LargeValueParts {
   #length = 0;
 
   /** `head` is the line of the key. Without `isKept`, the value is only checked. */
-  constructor(head: ItemFields, place: FileLine, isKept: boolean) {
+  constructor(head: ItemFields, where: FileLine, isKept: boolean) {
     const { large, ...fields } = head;
     const { size_bytes: sizeBytes, sha256 } = (large ?? {}) as ItemFields;
     const isSize = typeof sizeBytes === "number" && Number.isSafeInteger(sizeBytes);
     if (!isSize || sizeBytes < 0 || typeof sha256 !== "string" || !/^[\da-f]{64}$/.test(sha256)) {
-      throw place.error(`"large" must have "size_bytes" and "sha256", not ${quoted(large)}`);
+      throw where.error(`"large" must have "size_bytes" and "sha256", not ${quoted(large)}`);
     }
     this.#head = head;
-    this.#place = place;
+    this.#where = where;
     this.#isKept = isKept;
     this.#large = { sizeBytes, sha256, read: () => this.#read() };
-    const item = place.item({ content_type: bytesType, ...fields, value: "" });
+    const item = where.item({ content_type: bytesType, ...fields, value: "" });
     this.item = { ...item, large: this.#large };
   }
 
@@ -42,16 +42,16 @@ export class LargeValueParts {
   }
 
   /** Takes the next line with a part. Throws if it does not fit. */
-  async add(fields: ItemFields, place: FileLine): Promise<void> {
+  async add(fields: ItemFields, where: FileLine): Promise<void> {
     const { sizeBytes, sha256 } = this.#large;
     if (fields["key"] !== this.#head["key"] || fields["key64"] !== this.#head["key64"]) {
-      throw place.error(`this part belongs to another key than line ${this.#place.line}`);
+      throw where.error(`this part belongs to another key than line ${this.#where.line}`);
     }
-    const bytes = place.base64(fields["part"], "part");
+    const bytes = where.base64(fields["part"], "part");
     this.#hash.update(bytes);
     this.#length += bytes.length;
     if (this.#length > sizeBytes || (this.isComplete && this.#hash.digest("hex") !== sha256)) {
-      throw this.#place.error("the parts of this value do not have its size and its SHA-256");
+      throw this.#where.error("the parts of this value do not have its size and its SHA-256");
     }
     try {
       if (this.#isKept) {
@@ -60,7 +60,7 @@ export class LargeValueParts {
       }
     } catch (error) {
       const cause = `this value needs ${sizeBytes} bytes in ${tmpdir()}: ${reasonOf(error)}`;
-      throw this.#place.error(`${cause}; TMPDIR chooses another folder`);
+      throw this.#where.error(`${cause}; TMPDIR chooses another folder`);
     }
   }
 

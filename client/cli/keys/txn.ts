@@ -60,12 +60,12 @@ function resultJson(result: object | bigint | null): object | null {
 
 /** Converts the text of a file to the form of the HTTP API. Throws a `FileError` for a mistake. */
 export function parseTransaction(text: string, file: string): TransactionJson {
-  const whole = new Part(parseJson(text, file), "the transaction", file);
+  const whole = new ObjectReader(parseJson(text, file), "the transaction", file);
   whole.allow(["compare", "success", "failure"]);
   const json = {
-    compare: whole.parts("compare").map(comparisonOf),
-    success: whole.parts("success").map(operationOf),
-    failure: whole.parts("failure").map(operationOf),
+    compare: whole.objects("compare").map(comparisonOf),
+    success: whole.objects("success").map(operationOf),
+    failure: whole.objects("failure").map(operationOf),
   };
   if (Object.values(json).every((list) => list.length === 0)) {
     whole.fail("`success` is missing or empty; it lists the operations to run");
@@ -73,78 +73,78 @@ export function parseTransaction(text: string, file: string): TransactionJson {
   return json;
 }
 
-function operationOf(part: Part): Document {
-  const op = part.choice("op", Object.keys(namesByOperation)) ?? part.fail('"op" is missing');
+function operationOf(object: ObjectReader): Document {
+  const op = object.choice("op", Object.keys(namesByOperation)) ?? object.fail('"op" is missing');
   const names = namesByOperation[op] ?? [];
-  part.allow(["op", "key", "key64", ...names]);
-  const ttl = part.node("ttl");
-  const isText = part.node("value")?.type === "text";
+  object.allow(["op", "key", "key64", ...names]);
+  const ttl = object.node("ttl");
+  const isText = object.node("value")?.type === "text";
   const defaultType = op === "put" && !isText ? "application/json" : undefined;
   return {
     op,
-    ...keyOf(part),
-    ...(names.includes("value") ? valueOf(part) : {}),
-    ...conditionOf(part),
-    content_type: part.text(part.oneOf(["content_type", "contentType"])) ?? defaultType,
-    ttl: ttl?.type === "number" ? `${Math.ceil(Number(ttl.value))}ms` : part.text("ttl"),
-    by: part.integer("by"),
-    previous: part.flag("previous"),
+    ...keyOf(object),
+    ...(names.includes("value") ? valueOf(object) : {}),
+    ...conditionOf(object),
+    content_type: object.text(object.oneOf(["content_type", "contentType"])) ?? defaultType,
+    ttl: ttl?.type === "number" ? `${Math.ceil(Number(ttl.value))}ms` : object.text("ttl"),
+    by: object.integer("by"),
+    previous: object.flag("previous"),
   };
 }
 
-function conditionOf(part: Part): Document {
-  const name = part.oneOf(conditionNames);
-  const node = part.node(name);
+function conditionOf(object: ObjectReader): Document {
+  const name = object.oneOf(conditionNames);
+  const node = object.node(name);
   if (node === undefined) {
     return {};
   }
   if (name === "ifRevision" && node.value === null) {
     return { if_none_match: "*" };
   }
-  const revision = node.type === "number" ? node.value : part.text(name);
+  const revision = node.type === "number" ? node.value : object.text(name);
   return name === "if_none_match" ? { if_none_match: revision } : { if_match: revision };
 }
 
-function comparisonOf(part: Part): Document {
-  const named = part.choice("target", targets);
+function comparisonOf(object: ObjectReader): Document {
+  const named = object.choice("target", targets);
   const operands = named === undefined ? shortTargets : ["value"];
-  part.allow(["key", "key64", "target", "op", "is", "encoding", ...operands]);
-  const operand = part.oneOf(operands);
-  if (part.node(operand) === undefined && named !== "exists") {
-    part.fail(`there is nothing to compare with; give ${operands.join(" or ")}`);
+  object.allow(["key", "key64", "target", "op", "is", "encoding", ...operands]);
+  const operand = object.oneOf(operands);
+  if (object.node(operand) === undefined && named !== "exists") {
+    object.fail(`there is nothing to compare with; give ${operands.join(" or ")}`);
   }
   const target = named ?? targetOf(operand);
-  const op = part.choice(part.oneOf(["op", "is"]), ["=", "!=", "<", ">", "<=", ">="]) ?? "=";
-  const shared = { ...keyOf(part), target, op };
+  const op = object.choice(object.oneOf(["op", "is"]), ["=", "!=", "<", ">", "<=", ">="]) ?? "=";
+  const shared = { ...keyOf(object), target, op };
   if (target === "value") {
-    return { ...shared, ...valueOf(part) };
+    return { ...shared, ...valueOf(object) };
   }
-  if (part.choice("encoding", ["utf8", "base64"]) === "base64") {
-    part.fail(`"encoding" is for values, not for ${target}`, "encoding");
+  if (object.choice("encoding", ["utf8", "base64"]) === "base64") {
+    object.fail(`"encoding" is for values, not for ${target}`, "encoding");
   }
-  return { ...shared, value: target === "exists" ? part.flag(operand) : part.integer(operand) };
+  return { ...shared, value: target === "exists" ? object.flag(operand) : object.integer(operand) };
 }
 
 function targetOf(member: string): string {
   return member === "createRevision" ? "create_revision" : member;
 }
 
-function keyOf(part: Part): Document {
-  const name = part.oneOf(["key", "key64"]);
-  const key = part.text(name) ?? part.fail('"key" is missing');
+function keyOf(object: ObjectReader): Document {
+  const name = object.oneOf(["key", "key64"]);
+  const key = object.text(name) ?? object.fail('"key" is missing');
   if (name === "key64" && !isEncoded(key, "base64url")) {
-    part.fail('"key64" is not base64url', name);
+    object.fail('"key64" is not base64url', name);
   }
   return { [name]: key };
 }
 
 /** A value that is not text is stored as JSON. */
-function valueOf(part: Part): Document {
-  const node = part.node("value") ?? part.fail('"value" is missing');
-  const value = node.type === "text" ? (part.text("value") ?? "") : jsonText(node);
-  const encoding = part.choice("encoding", ["utf8", "base64"]);
+function valueOf(object: ObjectReader): Document {
+  const node = object.node("value") ?? object.fail('"value" is missing');
+  const value = node.type === "text" ? (object.text("value") ?? "") : jsonText(node);
+  const encoding = object.choice("encoding", ["utf8", "base64"]);
   if (encoding === "base64" && !(node.type === "text" && isEncoded(value, encoding))) {
-    part.fail('"value" is not base64', "value");
+    object.fail('"value" is not base64', "value");
   }
   return { value, encoding };
 }
@@ -155,7 +155,7 @@ function isEncoded(text: string, encoding: "base64" | "base64url"): boolean {
 }
 
 /** An object in the file. Its readers return undefined for a missing member. */
-class Part {
+class ObjectReader {
   readonly #line: number;
   readonly #members: ReadonlyMap<string, JsonNode>;
   readonly #where: string;
@@ -194,7 +194,7 @@ class Part {
     return this.#members.get(name);
   }
 
-  parts(name: string): readonly Part[] {
+  objects(name: string): readonly ObjectReader[] {
     const node = this.node(name);
     if (node === undefined || node.value === null) {
       return [];
@@ -202,7 +202,7 @@ class Part {
     if (node.type !== "list") {
       this.fail(`"${name}" must be a list`, name);
     }
-    return node.value.map((each, at) => new Part(each, `${name}[${at}]`, this.#file));
+    return node.value.map((each, at) => new ObjectReader(each, `${name}[${at}]`, this.#file));
   }
 
   text(name: string): string | undefined {

@@ -83,7 +83,7 @@ class Import {
   readonly #skip: number;
   readonly #prefix: Buffer;
   readonly #format: FileFormat | undefined;
-  readonly #reading: ReadContext;
+  readonly #context: ReadContext;
   readonly #signal: AbortSignal;
   #writing: ImportPass | null = null;
   #last: ImportPass | null = null;
@@ -102,7 +102,7 @@ class Import {
         this.warnings.add(`warning: ${name}: ${text}`);
       }
     };
-    this.#reading = { name, mayBePartial: input.has("partial"), warn };
+    this.#context = { name, mayBePartial: input.has("partial"), warn };
     this.#target = new ImportTarget(
       connection,
       input.duration("timeout") ?? defaultTimeoutMs,
@@ -230,15 +230,15 @@ class Import {
   }
 
   async *#items(isWriting: boolean): AsyncGenerator<ImportItem> {
-    const [source, reading] = [this.#source, { ...this.#reading, keepsLarge: isWriting }];
+    const [source, context] = [this.#source, { ...this.#context, keepsLarge: isWriting }];
     const items =
       source instanceof EtcdSource
-        ? source.items(isWriting ? reading.warn : null)
-        : readItems(source.chunks(this.#signal), this.#format, reading);
+        ? source.items(isWriting ? context.warn : null)
+        : readItems(source.chunks(this.#signal), this.#format, context);
     for await (const item of items) {
       this.#signal.throwIfAborted();
       if (item.key.length === 0) {
-        throw new FileLine(this.#reading, item.line).error("the key is empty");
+        throw new FileLine(this.#context, item.line).error("the key is empty");
       }
       // The prefix also keeps a copy out of the group of its original.
       const group = item.group && { group: Buffer.concat([this.#prefix, item.group]) };

@@ -23,7 +23,7 @@ const drainMs = 1000;
 /** A start can fail for lack of resources, or while the program is being replaced. */
 const transientCodes = ["EAGAIN", "EMFILE", "ENFILE", "ENOMEM", "ETXTBSY"];
 
-/** The inputs of a run besides the lock. */
+/** Options of one run of the program. */
 export interface RunOptions {
   /** Variables that the program gets in addition to `FLOTILLA_LOCK_TOKEN`. */
   readonly env: Readonly<Record<string, string>>;

@@ -30,8 +30,8 @@ import { largeOf, largeOfAnswer } from "./large-headers.ts";
 import { segmentOf, survivesInPath } from "./path-names.ts";
 
 /**
- * All names of the HTTP API: paths, parameters, headers and members of JSON documents. Only
- * `large-headers.ts` and some files in `calls/` have further ones.
+ * The names of the HTTP API (paths, parameters, headers and members of JSON documents), and the
+ * conversions between its documents and the types of the client.
  */
 
 /** A received JSON object. */

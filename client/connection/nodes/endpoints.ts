@@ -15,7 +15,7 @@ import {
 } from "./cluster-identity.ts";
 import { DiscoveryPace } from "./discovery-pace.ts";
 import { endpointAt, normalUrl, type Endpoint } from "./endpoint.ts";
-import { Zone } from "./zone.ts";
+import { ClientZone } from "./zone.ts";
 
 /** Time for which a node is avoided after it did not answer. */
 const avoidMs = 2000;
@@ -50,7 +50,7 @@ export class Endpoints {
   #guesses: readonly string[] = [];
   /** Ids of the nodes with the role `reader`. */
   #readers: ReadonlySet<string | null> = new Set();
-  readonly #zone: Zone | null;
+  readonly #zone: ClientZone | null;
   #current: Endpoint;
   #ring: Ring | null = null;
   readonly #pace = new DiscoveryPace();
@@ -66,7 +66,7 @@ export class Endpoints {
   #firstLearning: Promise<unknown> | null = null;
 
   constructor(urls: readonly string[], ask: AskNode, zone?: string) {
-    this.#zone = zone ? new Zone(zone) : null;
+    this.#zone = zone ? new ClientZone(zone) : null;
     this.#ask = ask;
     const given = urls.filter((url) => url.trim() !== "");
     this.#endpoints = [...new Set(given.map(normalUrl))].map((url) => endpointAt(url, true));

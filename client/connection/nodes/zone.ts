@@ -1,7 +1,7 @@
 import type { ClusterBody } from "../../../cluster/health/cluster-body.ts";
 
 /** The working nodes in the zone of a client, which serve its watches and its local reads. */
-export class Zone {
+export class ClientZone {
   readonly #name: string;
   /** Decides which node this client uses first, so that clients spread over the nodes. */
   readonly #share = Math.random();

@@ -6,17 +6,7 @@ import { now } from "../../base/time.ts";
 import { decodeUtf8, keyBytes, type Entry } from "../../base/values.ts";
 import type { ApiAnswer, ApiRequest, Caller } from "../../connection/caller.ts";
 import { answerWith, foreignAnswer } from "../../connection/failed-attempt.ts";
-import {
-  answerNames,
-  documentOf,
-  entryOf,
-  headerNames,
-  keyOf,
-  listOf,
-  queuePath,
-  text,
-  type Document,
-} from "../../connection/http/wire.ts";
+import * as wire from "../../connection/http/wire.ts";
 import { leave, leaveMsMin, type Ask, type Claim, type ClaimGrant } from "../locks/claim.ts";
 import { LostTakes, type LostTake } from "./lost-takes.ts";
 import { optionalText } from "./queue-admin.ts";
@@ -97,9 +87,9 @@ export class QueueRequests {
     name: string,
     { waitMs, call }: Ask,
   ): Promise<GrantedJob> {
-    const headers = { [headerNames.idempotencyKey]: name };
+    const headers = { [wire.headerNames.idempotencyKey]: name };
     const answer = await this.#caller.call({ ...requestOf(take, owner, 1, waitMs), headers }, call);
-    const isReplayed = answer.header(answerNames.replayed) !== null;
+    const isReplayed = answer.header(wire.answerNames.replayed) !== null;
     return { ...takenOf(answerWith(answer, "record"), owner), isReplayed };
   }
 
@@ -110,7 +100,7 @@ export class QueueRequests {
 
   /** Deletes a job and ends its claim. Rejects with the code `lock_lost` if the claim has ended. */
   async finish(claim: Claim, kind: FinishKind): Promise<void> {
-    const path = queuePath(lockKey(claim), { token: claim.token });
+    const path = wire.queuePath(lockKey(claim), { token: claim.token });
     const key = keyBytes(lockKey(claim));
     // A finish that left ahead of its neighbours would also split the next take.
     const combine = this.#combinesFinishes ? "always" : undefined;
@@ -192,29 +182,29 @@ function waitMsFor(ttlMs: number): number {
 function requestOf(take: TakeParameters, owner: string, count: number, waitMs: number): ApiRequest {
   const { prefix, ttlMs, policy } = take;
   const query = { ttl: `${ttlMs}ms`, wait: `${waitMs}ms`, owner, ...policy };
-  const path = queuePath(prefix, count > 1 ? { ...query, count } : query);
+  const path = wire.queuePath(prefix, count > 1 ? { ...query, count } : query);
   const key = keyBytes(prefix);
   return { method: "POST", path, kind: "repeatable", key, waitMs, priority: "urgent" };
 }
 
-function jobsIn(answer: ApiAnswer, count: number): readonly Document[] {
+function jobsIn(answer: ApiAnswer, count: number): readonly wire.Document[] {
   const jobs =
-    count > 1 ? listOf(answerWith(answer, "items")["items"]) : [answerWith(answer, "record")];
+    count > 1 ? wire.listOf(answerWith(answer, "items")["items"]) : [answerWith(answer, "record")];
   if (jobs.length === 0) {
     throw foreignAnswer(answer.url);
   }
   return jobs;
 }
 
-function takenOf(document: Document, owner: string): Pick<GrantedJob, "entry" | "claim"> {
-  const name = keyOf(document);
+function takenOf(document: wire.Document, owner: string): Pick<GrantedJob, "entry" | "claim"> {
+  const name = wire.keyOf(document);
   return {
-    entry: entryOf(documentOf(document["record"]), name),
+    entry: wire.entryOf(wire.documentOf(document["record"]), name),
     claim: {
       name: decodeUtf8(name),
       nameBytes: isText(name) ? undefined : name,
       owner,
-      token: text(document["token"]),
+      token: wire.text(document["token"]),
       attempt: Number(document["attempt"] ?? 1),
       lastError: optionalText(document["last_error"]),
     },

@@ -21,7 +21,7 @@ export interface TakeBatcherOptions<Job> {
 /** One call that wants a job. */
 interface Taker<Job> {
   readonly ask: Ask;
-  /** From this time on, the call accepts that the queue is empty. */
+  /** From this time on, an empty queue is a final answer for this call. */
   readonly emptyAfterMs: number;
   /** The time by which a request for it must stop waiting. */
   readonly endMs: number;

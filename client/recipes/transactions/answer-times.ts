@@ -6,7 +6,7 @@ import { now } from "../../base/time.ts";
  */
 const overloadMsMin = 500;
 
-/** Measures how long the cluster takes for the requests of one call. */
+/** Measures how long the cluster takes for the requests of one call, to detect an overload. */
 export class AnswerTimes {
   /** The longest time that a request has taken. */
   slowestMs = 0;

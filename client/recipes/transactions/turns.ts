@@ -1,4 +1,7 @@
-/** Lets the calls of one client take turns when they compete for the same keys. */
+/**
+ * Lets the calls of one client take turns when they compete for the same keys. Only one of them
+ * could commit anyway, so each waits in a queue for each of its keys, like for a local lock.
+ */
 import { pause } from "../../base/cancellation.ts";
 import { after, limit, now, unlessAborted } from "../../base/time.ts";
 import type { Caller } from "../../connection/caller.ts";

@@ -126,13 +126,15 @@ export class EtcdGateway {
       return { status: answer.status, text: Buffer.concat(chunks).toString() };
     } catch (error) {
       this.#signal.throwIfAborted();
-      throw error instanceof AnswerTooLarge ? error : this.#silence(error, time.signal.aborted);
+      throw error instanceof AnswerTooLarge
+        ? error
+        : this.#noAnswerError(error, time.signal.aborted);
     } finally {
       time.end();
     }
   }
 
-  #silence(error: unknown, isLate: boolean): Exit {
+  #noAnswerError(error: unknown, isLate: boolean): Exit {
     const what = error instanceof ConnectError ? "cannot be reached" : "has not answered";
     const text = isLate
       ? `has not answered within ${this.#timeoutMs} ms\nCheck the address, or give it more time with --timeout.`
@@ -148,17 +150,18 @@ export class EtcdGateway {
     const text = fault === null ? null : `${fault.cause}. ${fault.advice}`;
     const whole = error instanceof TlsError ? error.message : text;
     // etcd gives the same answer for all faults of a client certificate.
-    const isDoubted = cert !== undefined && whole?.includes("client certificate") === true;
-    return isDoubted ? [whole, ...flawsOf(cert)].join("\n") : whole;
+    const mayBeClientCertificate =
+      cert !== undefined && whole?.includes("client certificate") === true;
+    return mayBeClientCertificate ? [whole, ...flawsOf(cert)].join("\n") : whole;
   }
 
   /**
    * Returns advice if the gateway may be unavailable because etcd refuses it as a client. The words
    * of that failure depend on a race, and other failures have them too.
    */
-  #ownRefusal(code: unknown, said: string): string | null {
+  #gatewayRefusal(code: unknown, reply: string): string | null {
     const isPossible = code === 14 && this.#tls.cert !== undefined && !this.#hasWorked;
-    if (!isPossible || /^etcdserver:|dialing/.test(said)) {
+    if (!isPossible || /^etcdserver:|dialing/.test(reply)) {
       return null;
     }
     return this.#isOnlyForServers ? onlyForServers : refusedGateway;
@@ -170,17 +173,17 @@ export class EtcdGateway {
       this.#hasWorked = true;
       return document;
     }
-    const said = String(document?.["message"] ?? document?.["error"] ?? text)
+    const reply = String(document?.["message"] ?? document?.["error"] ?? text)
       .replace(/\p{Cc}+/gu, " ")
       .slice(0, 200)
       .trim();
     const isOther = status === 200 || status === 404 || status === 405;
     const next = isOther
       ? "Give the client address of etcd 3.4 or later, with its JSON gateway on (--enable-grpc-gateway)."
-      : (this.#ownRefusal(document?.["code"], said) ??
-        advice.find(([pattern]) => pattern.test(said))?.[1] ??
+      : (this.#gatewayRefusal(document?.["code"], reply) ??
+        advice.find(([pattern]) => pattern.test(reply))?.[1] ??
         this.#explain(text));
-    const lines = [`${this.name} has answered ${status}: ${said}`, ...(next ? [next] : [])];
+    const lines = [`${this.name} has answered ${status}: ${reply}`, ...(next ? [next] : [])];
     throw new Exit(status >= 503 ? exitCodes.unavailable : exitCodes.error, lines.join("\n"));
   }
 }
