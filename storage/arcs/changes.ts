@@ -5,7 +5,7 @@ import { keyOfNumber } from "../disk/keys.ts";
 import type { StateStore } from "../state/state-store.ts";
 import { stateTable } from "../state/state-tables.ts";
 
-/** Says that a row of the moving arcs has changed. The taker gets its present content. */
+/** A row that has changed during a move. The taker later receives its current content. */
 export interface RowChange {
   readonly table: number;
   readonly key: Uint8Array;
@@ -60,7 +60,6 @@ export class DonorChanges {
     return { changes, changedBytes };
   }
 
-  /** Forgets the noted changes. */
   clear(): void {
     this.#noted.clear();
     this.#notedBytes = 0;

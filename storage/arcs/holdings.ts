@@ -21,7 +21,7 @@ import { pastMovesMax } from "./ownership.ts";
 
 /* Finds the newest rows of each arc after a recovery; see README.md. */
 
-/** The holdings of some data shards. Null: the shard starts without any rows. */
+/** The arcs that each data shard holds. Null stands for a shard that starts without rows. */
 export type Holdings = ReadonlyMap<ShardId, ArcHolding | null>;
 
 /** Arcs whose rows a shard holds, or may hold. */
@@ -123,7 +123,7 @@ export function lostArcs(
   const concerned = lacking.length + ahead.length === 0 ? [] : map.shards.filter(isDataShard);
   return concerned.flatMap(({ id: shard }) => {
     const wanted = arcsOf(map.shards, shard);
-    // A shard keeps the rows that it holds, because it serves them before it is aligned.
+    // A shard's own rows win, because it already serves them before it is aligned.
     const own = astray.find(({ id }) => id === shard)?.holding;
     const kept = own === undefined ? wanted : intersection(wanted, heldArcs(own));
     const lost: LostArcs[] = [
@@ -157,7 +157,7 @@ function withoutFounding(all: Arcs, map: ClusterMap, holdings: Holdings): Arcs {
     gone = donor && isUnmoved(donor) ? gone : union(gone, intersection(arcs, unmoved));
     unmoved = difference(unmoved, arcs);
   }
-  // A shard that starts empty may have given arcs away, and taken the memory of that with it.
+  // A shard that starts empty may have given arcs away, and has lost the record of those moves.
   return shards.includes(null) ? union(gone, unmoved) : gone;
 }
 

@@ -36,16 +36,16 @@ export interface ArcStepsOptions {
 
 /** Maximum size of the changes that a release returns. They always fit into one page. */
 const releaseBytesMax = 128 * 1024;
-/** Time after which a donor accepts all changes again, unless the mover renews its refusals. */
-const holdMs = 1000;
+/** Time after which a donor accepts all changes again, unless the mover renews the throttling. */
+const throttleMs = 1000;
 
 type Answer = Result<"arcs">;
 
 /** Applies the commands of arc moves; see README.md. */
 export class ArcSteps {
   readonly #options: ArcStepsOptions;
-  /** The time on this replica's clock at which the refusals were last renewed. */
-  #heldMs = -Infinity;
+  /** When the mover has last renewed the throttling of changes, by this replica's clock. */
+  #throttledMs = -Infinity;
 
   constructor(options: ArcStepsOptions) {
     this.#options = options;
@@ -69,7 +69,7 @@ export class ArcSteps {
 
   store({ id, from, to, rows, released }: CommandOf<"arcs_store">): Answer {
     const { arcs, store, nextRevision } = this.#options;
-    const target = this.#at(id, "importing");
+    const target = this.#rowsAtStage(id, "importing");
     if (target === null || !isSameCursor(target.transfer.cursor, from)) {
       return this.#answer();
     }
@@ -93,7 +93,7 @@ export class ArcSteps {
   }
 
   pace({ id, bytes }: CommandOf<"arcs_pace">): Answer {
-    const transfer = this.#at(id, "exporting")?.transfer;
+    const transfer = this.#rowsAtStage(id, "exporting")?.transfer;
     if (transfer !== undefined) {
       const changedBytesMax =
         bytes === null ? null : Math.min(Number.MAX_SAFE_INTEGER, transfer.changedBytes + bytes);
@@ -108,7 +108,7 @@ export class ArcSteps {
 
   release({ id, change }: CommandOf<"arcs_release">): Answer {
     const { arcs, ledger, nextRevision } = this.#options;
-    const source = this.#at(id, "exporting");
+    const source = this.#rowsAtStage(id, "exporting");
     if (source === null) {
       return this.#answer();
     }
@@ -134,7 +134,8 @@ export class ArcSteps {
   /** The mover cancels the taker only after the donor has confirmed that it will never release. */
   cancel({ id }: CommandOf<"arcs_cancel">): Answer {
     const { arcs } = this.#options;
-    const transfer = (this.#at(id, "exporting") ?? this.#at(id, "importing"))?.transfer;
+    const transfer = (this.#rowsAtStage(id, "exporting") ?? this.#rowsAtStage(id, "importing"))
+      ?.transfer;
     if (transfer !== undefined) {
       arcs.set({ ...transfer, stage: "cancelled" });
     } else if (id > arcs.status.newest) {
@@ -162,32 +163,32 @@ export class ArcSteps {
     if (source === null || stage === "exporting" || stage === "importing") {
       return this.#answer();
     }
-    store.stored.ending(() => rows.forEach((row) => purge(source, row)));
+    store.stored.readingOnce(() => rows.forEach((row) => purge(source, row)));
     const next = { ...source.transfer, ...(stage === "released" && { stage: "purging" as const }) };
     arcs.set(isLast ? null : next);
     return this.#answer();
   }
 
-  /** Returns the command that ends the refusals for a mover that has gone, or null. */
+  /** Returns the command that ends the throttling when the mover has gone, or null. */
   due(): CommandOf<"arcs_pace"> | null {
     const { arcs, clock } = this.#options;
     const { transfer } = arcs;
     const holds =
       transfer?.stage === "exporting" && (transfer.isDraining || transfer.changedBytesMax !== null);
-    if (!holds || clock() - this.#heldMs < holdMs) {
+    if (!holds || clock() - this.#throttledMs < throttleMs) {
       return null;
     }
-    this.#heldMs = clock();
+    this.#throttledMs = clock();
     return { type: "arcs_pace", id: transfer.move.id, bytes: null };
   }
 
   #hold(transfer: ArcTransfer): void {
     this.#options.arcs.set(transfer);
-    this.#heldMs = this.#options.clock();
+    this.#throttledMs = this.#options.clock();
   }
 
   /** Returns the rows of a move if the shard is at this stage of it, and null otherwise. */
-  #at(id: number, stage: ArcTransfer["stage"]): MovingRows | null {
+  #rowsAtStage(id: number, stage: ArcTransfer["stage"]): MovingRows | null {
     const { arcs } = this.#options;
     arcs.settle();
     return arcs.transfer?.stage === stage ? arcs.rowsOf(id) : null;

@@ -15,8 +15,8 @@ export interface MovingTable {
   /** Returns the reason why a row cannot stay apart from other names, or null. */
   readonly obstacle?: (row: StateRow, moves: (name: Uint8Array) => boolean) => string | null;
   /**
-   * Returns a row as it travels, or null if it no longer counts. Unless `isLive`, the result may
-   * depend only on the state.
+   * Returns a row in the form that is sent to the taker, or null if the row is obsolete. Unless
+   * `isLive`, the result may depend only on the state.
    */
   readonly pack?: (row: StateRow, isLive: boolean) => Uint8Array | null;
   /**
@@ -69,7 +69,7 @@ export function movingParts(
   return parts.filter((part) => rowMoves(table, part, moves));
 }
 
-/** Returns a row as it travels, or null. */
+/** Returns a row in the form that is sent to the taker, or null if the row is obsolete. */
 export function packed(table: MovingTable, row: StateRow, isLive: boolean): Uint8Array | null {
   return table.pack === undefined ? row.body : table.pack(row, isLive);
 }

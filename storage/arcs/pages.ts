@@ -149,7 +149,7 @@ export function hasForeignRows(
 }
 
 /**
- * Passes rows to `take` until it returns false, and returns the place after them. Rows that do not
+ * Passes rows to `take` until it returns false, and returns the cursor after them. Rows that do not
  * move are passed only if their table can have obstacles.
  */
 async function walk(

@@ -23,7 +23,7 @@ export function bytesOfRows(rows: readonly Pick<MovedRow, "key" | "body">[]): nu
   return rows.reduce((sum, { key, body }) => sum + key.length + (body?.length ?? 0), 0);
 }
 
-/** A place in the rows of a move: first the tables in ascending order, then the changes. */
+/** A position in the rows of a move: first the tables in ascending order, then the changes. */
 export interface RowCursor {
   /** `afterTables` when all tables are read. */
   readonly table: number;
@@ -34,10 +34,10 @@ export interface RowCursor {
 
 /** Higher than the number of any table. */
 export const afterTables = 256;
-/** The place before the first row. */
+/** The cursor before the first row. */
 export const firstCursor: RowCursor = { table: 0, key: new Uint8Array(0), change: 0 };
 
-/** Returns whether two cursors are at the same place. */
+/** Returns whether two cursors are at the same position. */
 export function isSameCursor(a: RowCursor, b: RowCursor): boolean {
   return a.table === b.table && a.change === b.change && Buffer.compare(a.key, b.key) === 0;
 }
@@ -90,7 +90,7 @@ export interface ArcTransfer {
   readonly changedBytesMax: number | null;
   /** Donor: whether it refuses new key locks on the arcs. */
   readonly isDraining: boolean;
-  /** Taker: the place up to which it has the rows, and their sum. */
+  /** Taker: the cursor up to which it has the rows, and their sum. */
   readonly cursor: RowCursor;
   readonly rows: RowSum;
   /** Taker: number of keys that it has, and size of all rows that it has received. */
@@ -98,7 +98,7 @@ export interface ArcTransfer {
   readonly bytes: number;
 }
 
-/** A shard's knowledge of moves. */
+/** The current and the past moves of a shard. */
 export interface ArcStatus {
   /** Whether the shard has stored its arcs. Before its first move, it has not. */
   readonly knowsArcs: boolean;
@@ -260,10 +260,10 @@ const status = struct<ArcStatus>({
   transfer: optional(transferField),
 });
 
-/** Clients wait for these steps, so they must not pause, and no shortage may refuse them. */
+/** Clients wait for these steps, so they are never throttled, nor refused for lack of resources. */
 const ofMoves = { ...ofNodes, feature: () => "arc_moves" as const, share: () => "light" as const };
 
-/** The rows of the commands. */
+/** The descriptions of these commands, for the command table. */
 export const arcDescriptions: CommandDescriptions<ArcCommand> = {
   arcs_open: {
     ...ofMoves,

@@ -30,7 +30,7 @@ export interface BackupLedger {
   readonly failedNames: readonly string[];
   /** Absent before the first segment with a lineage. */
   readonly segments?: SegmentReservations;
-  /** Absent until the cluster has made a note. */
+  /** Absent until the cluster has recorded an absence or a promotion. */
   readonly promotions?: PromotionNotes;
 }
 
@@ -39,7 +39,7 @@ export interface SegmentReservation {
   readonly chain: number;
   readonly number: number;
   readonly branch: number;
-  /** That of its lineage, or empty if it has none. */
+  /** The stamp of the segment's lineage, or empty if it has none. */
   readonly stamp: string;
 }
 

@@ -11,7 +11,7 @@ export function isBatched(command: Command): command is BatchedWrite["command"] 
 /** Size of the stored rows above which a leader refuses a `BatchCommand`. */
 export const batchReadBytesMax = 256 * 1024;
 
-/** Returns the row of a batch. `commands` returns the form of any command, even this one. */
+/** Returns the description of a batch. `commands` returns the binary form of any command. */
 export function describeBatch(
   commands: () => field.Field<Command>,
 ): CommandDescription<BatchCommand> {
@@ -45,7 +45,8 @@ export function describeBatch(
       writes.some(({ command }) => rowOf(command).deadline(command, shard) !== null) ? "key" : null,
     uses: ({ writes }, shard) =>
       writes.flatMap(({ command }) => rowOf(command).uses(command, shard)),
-    // Its other writes are independent. So it is refused, and each write is sent again by itself.
+    // One locked key must not delay the other writes. So the batch is refused, and each write is
+    // sent again by itself.
     waits: () => false,
     // Stop at the limit, because finding a length can read the whole value.
     reads: ({ writes }, sizes) =>

@@ -20,7 +20,7 @@ export interface ChoiceResult {
 
 const choice = field.optional(field.list(field.bytes));
 
-/** The row of this command. */
+/** The description of this command, for the command table. */
 export const choiceDescriptions: CommandDescriptions<ChoiceCommand> = {
   keep_choice: {
     ...plain,

@@ -11,7 +11,7 @@ export interface CloseCommand {
   readonly revision: Revision;
 }
 
-/** The row of this command. */
+/** The description of this command, for the command table. */
 export const closeDescriptions: CommandDescriptions<CloseCommand> = {
   revision_close: {
     ...ofNodes,

@@ -67,14 +67,18 @@ export function isLaterGate(gate: GateState, than: GateState): boolean {
   );
 }
 
-/** Returns the record that takes a gate into account, or null if `now` knows its closing. */
+/**
+ * Returns the record after it has learned of a closing that a shard remembers. Returns null if
+ * `now` already includes that closing.
+ */
 export function closureWith(now: Closure | null, gate: GateState): Closure | null {
   const { number, standbyId, isClosed } = gate;
   if (number <= (now?.number ?? 0)) {
     return null;
   }
   const next = { step: (now?.step ?? 0) + 1, number };
-  // An open gate opens no closed record, because the next closing may be lost, too.
+  // A shard that is open does not reopen a closed cluster, because the recovery may also have lost
+  // a later closing.
   return !isClosed && now !== null
     ? { ...now, ...next }
     : { ...next, phase: isClosed ? "closing" : "open", standbyId, final: null };
@@ -97,7 +101,7 @@ export function isAfterPromotion(closure: Closure | null): boolean {
   return closure?.phase === "switched" && closure.final === null;
 }
 
-/** Like `isAfterPromotion`, until the cluster becomes a standby. Some shards may lack gates. */
+/** Like `isAfterPromotion`, until the cluster becomes a standby. Some shards may still be open. */
 export function isReplaced(meta: {
   readonly closure: Closure | null;
   readonly restore: RestoreMark | null;
@@ -136,7 +140,7 @@ export const gateFields: field.Fields<GateState> = {
   standbyId: text,
 };
 
-/** The row of `GateCommand` for data shards. */
+/** The description of `GateCommand` for data shards, for the command table. */
 export const gateDescriptions: CommandDescriptions<GateCommand> = {
   write_gate: { ...ofNodes, code: 60, fields: gateFields, feature: () => "switchover" },
 };

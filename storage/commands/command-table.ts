@@ -40,7 +40,7 @@ const table: CommandDescriptions<Command> = {
   ...gateDescriptions,
 };
 
-/** The type of each row. */
+/** The types of all commands. */
 export const commandTypes = Object.keys(table) as readonly Command["type"][];
 
 /** The binary form of a command, in the log and between nodes. */
@@ -132,7 +132,7 @@ export function waitsForKeys(command: Command): boolean {
   return describe(command.type).waits?.(command) ?? true;
 }
 
-/** Returns the share of a turn in which a command runs, or null if its size decides. */
+/** Returns whether a command is scheduled as light or as heavy work. Null if its size decides. */
 export function shareOf(command: Command): "light" | "heavy" | null {
   return describe(command.type).share?.(command) ?? null;
 }

@@ -80,8 +80,8 @@ export interface CommandDescription<C> extends Form<C> {
   /** Returns the permissions that a client needs; see `needsOf`. */
   readonly needs: (command: C) => readonly RequiredPermission[];
   /**
-   * Returns the share of a turn in which the command runs, if that does not depend on its size.
-   * Heavy commands pause for light ones.
+   * Returns whether the command is scheduled as light or as heavy work, if that does not depend on
+   * its size. Heavy commands pause for light ones.
    */
   readonly share?: (command: C) => "light" | "heavy";
 }
@@ -91,9 +91,9 @@ export type CommandDescriptions<C extends { readonly type: string }> = {
   readonly [Type in C["type"]]: CommandDescription<Extract<C, { type: Type }>>;
 };
 
-/** The name of nothing. As a prefix, it stands for all keys. */
+/** The empty name. As a prefix, it stands for all keys. */
 export const noName: Uint8Array = new Uint8Array(0);
-/** The list that all properties without elements share. */
+/** The empty list, which all descriptions share. */
 export const empty: readonly never[] = [];
 /** The property of a command that has no such names. */
 export const none = (): readonly never[] => empty;
@@ -128,7 +128,7 @@ export function observed(name: Uint8Array): NameUse {
   return { name, changes: false };
 }
 
-/** Returns the need for a permission. */
+/** Returns the requirement of a permission on a key, a lock or a prefix. */
 export function need(permission: Permission, on: Uint8Array): RequiredPermission {
   return { permission, on };
 }

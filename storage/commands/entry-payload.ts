@@ -30,10 +30,10 @@ export interface EntryPayload {
 export interface FeedStamp {
   /** The leader's time of day. */
   readonly atMs: number;
-  /** The changes up to this revision may go when they are `keepMs` old. */
+  /** The changes up to this revision may be removed when they are `keepMs` old. */
   readonly archived: number;
   readonly keepMs: number;
-  /** Size above which the oldest changes go in any case. */
+  /** Size above which the oldest changes are removed in any case. */
   readonly bytesMax: number;
 }
 

@@ -79,7 +79,7 @@ export function withStart(
   return atMs === undefined ? { ...job, delayMs } : { ...job, delayMs, atMs };
 }
 
-/** Returns a state, or undefined if it says nothing, so that the key needs none. */
+/** Returns the state, or undefined if it equals that of a new job and need not be stored. */
 export function unlessNew(job: QueueJobState | undefined): QueueJobState | undefined {
   return job && (job.attempts + job.delayMs > 0 || job.deadLetter || job.isSuspect)
     ? job
@@ -88,7 +88,7 @@ export function unlessNew(job: QueueJobState | undefined): QueueJobState | undef
 
 /**
  * Returns the state of a record for queries and backups. If it has a delay, `left` says how much of
- * it remains. A suspicion stays in its cluster, so that earlier releases can read the backups.
+ * it remains. `isSuspect` is left out, so that earlier releases can read the backups.
  */
 export function jobWithRest(
   record: MaybeJob,

@@ -144,7 +144,7 @@ export interface FailCommand {
   readonly plan?: FailurePlan | undefined;
 }
 
-/** What follows a failure, besides what the policy of its claim says. */
+/** The worker's choices for a failed attempt. They add to the retry policy of its claim. */
 export interface FailurePlan {
   /** Whether no attempt follows. The result is `no_dead_letter` if the claim names none. */
   readonly isFinal: boolean;
@@ -234,7 +234,7 @@ const onLock = {
   needs: ({ lock }: { readonly lock: Uint8Array }) => [need("lock", lock)],
 } as const;
 
-/** The rows of these commands. */
+/** The descriptions of these commands, for the command table. */
 export const lockDescriptions: CommandDescriptions<LockCommand> = {
   lock_acquire: {
     ...onLock,

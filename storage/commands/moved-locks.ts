@@ -77,7 +77,10 @@ export function movedLockBytes({ name, owner, value, terms }: MovedLock): number
   return name.length + owner.length + value.length + deadLetterBytes + (terms?.lane?.length ?? 0);
 }
 
-/** The row of the command. It asks for no room for deadlines: the source has admitted each lock. */
+/**
+ * The description of the command. It reserves no memory for deadlines, because the source cluster
+ * has already admitted each lock.
+ */
 export const movedLockDescriptions: CommandDescriptions<RestoreLocksCommand> = {
   restore_locks: {
     ...ofNodes,

@@ -66,7 +66,7 @@ export function changeNotes(notes: PromotionNotes, change: PromotionChange): Pro
   if (absences.some(({ untilMs }) => untilMs === change.absence.untilMs)) {
     return notes;
   }
-  // A target that comes and goes must not make the cluster forget a long outage.
+  // Many short losses of the target must not push a long outage out of the list.
   const lengths = absences.map(({ fromMs, untilMs }) => untilMs - fromMs);
   const shortest = absences.length < notesMax ? -1 : lengths.indexOf(Math.min(...lengths));
   return { known, absences: [...absences.filter((_, at) => at !== shortest), change.absence] };

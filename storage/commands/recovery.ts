@@ -43,7 +43,7 @@ export interface ReviveCommand {
   readonly type: "revive";
 }
 
-/** The row of the only command that a recovery sends to data shards. */
+/** The description of the only command that a recovery sends to data shards. */
 export const recoveryDescriptions: CommandDescriptions<ReviveCommand> = {
   revive: { ...ofNodes, code: 24, fields: {}, feature: () => "recovery" },
 };

@@ -38,7 +38,7 @@ export const restoreStages = ["closed", "loading", "open"] as const;
 /** One of `restoreStages`. */
 export type RestoreStage = (typeof restoreStages)[number];
 
-/** The part of a data shard in the latest attempt that it has seen. */
+/** The progress of a data shard in the latest attempt of a restore that it has seen. */
 export interface RestoreProgress {
   readonly attempt: number;
   readonly stage: RestoreStage;
@@ -230,7 +230,7 @@ export function digestOfKey(
   return digestOf(facts, large?.sha256 ?? key.value);
 }
 
-/** Returns the state of a job without its remaining time. Other keys have no such facts. */
+/** Returns the parts of a job's state that its digest covers: all but the remaining time. */
 export function factsOfJob(record: MaybeJob): readonly unknown[] {
   const job = jobWithRest(record, () => 1);
   if (job === undefined) {
@@ -295,7 +295,7 @@ export interface StandbyProgress {
   readonly seenMs: number;
 }
 
-/** Returns whether a standby has exactly one state of its source. */
+/** Returns whether a standby has a consistent state of its source: no segment is half applied. */
 export function isWhole({ applied, applying }: Pick<StandbyProgress, "applied" | "applying">) {
   return applied > 0 && applying === applied;
 }
@@ -329,7 +329,10 @@ export function isPromoted(mark: RestoreMark | null): boolean {
   return mark?.phase === "done" && mark.standby !== undefined;
 }
 
-/** Returns the revision above which the cluster goes on since its restore, or 0 if it had none. */
+/**
+ * Returns the revision above which the cluster has continued since its restore, or 0 if it had
+ * none.
+ */
 export function restoredRevisionOf(mark: RestoreMark | null): Revision {
   return mark?.phase === "done" ? mark.revision : Revision(0);
 }
@@ -421,7 +424,7 @@ const uploadFields = { ...mode, key: bytes, large: manifestField, contentType: c
 const incomplete = list(text) as field.Field<RestoreLoadCommand["incomplete"]>;
 const mends = (command: Pick<RestoreLoadCommand, "incomplete">) => command.incomplete !== undefined;
 
-/** The rows of the commands of data shards. */
+/** The descriptions of the commands of data shards, for the command table. */
 export const restoreDescriptions: CommandDescriptions<RestoreCommand> = {
   ...movedLockDescriptions,
   restore_stage: {

@@ -75,7 +75,7 @@ export const deadlineFields: field.Fields<Omit<ExpireCommand, "type">> = {
 const { uint } = field;
 const checkpoints = field.list(field.struct({ ...deadlineFields, remainingMs: uint }));
 
-/** The rows of these commands. */
+/** The descriptions of these commands, for the command table. */
 export const timeDescriptions: CommandDescriptions<TimeCommand> = {
   expire: {
     ...ofNodes,

@@ -67,7 +67,7 @@ export interface PartVerdict {
   readonly failure: BranchResult;
 }
 
-/** The part that has an operation. */
+/** Says which part of a transaction runs an operation. */
 export interface OperationOwner {
   readonly part: number;
   /** False if the operation only carries a fence to the shard of its lock. */
@@ -244,13 +244,13 @@ const onPart: Omit<
 };
 const ofLedger = { ...ofNodes, feature: () => "transactions_over_shards" as const };
 
-/** The rows of the steps. */
+/** The descriptions of the steps, for the command table. */
 export const stepDescriptions: CommandDescriptions<StepCommand> = {
   txn_prepare: {
     ...onPart,
     code: 32,
     fields: { ...head, patienceMs: uint },
-    // No TTL group of its keys may end, and the groups that they join must keep their room.
+    // No TTL group of its keys may end, and the groups that they join must not fill up.
     uses: (command, shard) => [
       ...onPart.uses(command, shard),
       ...onPart

@@ -79,23 +79,23 @@ export class DiskSpace {
     const space = new DiskSpace(path, spaceLimits(sizeBytes));
     const reserve = await stat(space.#reserve).catch(() => null);
     space.#reservedBytes = reserve?.size ?? 0;
-    await space.look();
+    await space.measure();
     return space;
   }
 
-  /** The state at the last call of `look`. */
+  /** The state at the last call of `measure`. */
   get state(): SpaceState {
     return this.#state;
   }
 
-  /** The free space at the last call of `look`. */
+  /** The free space at the last call of `measure`. */
   get freeBytes(): number {
     return this.#freeBytes;
   }
 
   /**
    * Maximum size of the long log: a tenth of the disk, and not more than the space that is left
-   * until the disk is nearly full. So the log yields to the keys.
+   * until the disk is nearly full. So the log shrinks when the keys need the space.
    */
   get longLogBytes(): number {
     return this.#longLogBytes;
@@ -128,7 +128,7 @@ export class DiskSpace {
    * Measures the free space and updates the state. The state improves only when there is clearly
    * more space than the limit, so that it does not change all the time. Call this method regularly.
    */
-  async look(): Promise<DiskSize> {
+  async measure(): Promise<DiskSize> {
     const { fullBytes, lowBytes } = this.limits;
     const size = await measureSpace(this.#path);
     const { sizeBytes, freeBytes } = size;
@@ -155,7 +155,7 @@ export class DiskSpace {
     return size;
   }
 
-  /** Deletes the reserve. `look` creates it again when there is room. */
+  /** Deletes the reserve. `measure` creates it again when there is enough free space. */
   async freeReserve(): Promise<void> {
     await rm(this.#reserve, { force: true });
     this.#reservedBytes = 0;

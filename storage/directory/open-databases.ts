@@ -7,7 +7,7 @@ import { LostRanges } from "../disk/lost-ranges.ts";
 import { findCopiedDamage } from "../leveldb/held-tables.ts";
 import type { LiveTable } from "../leveldb/level-manifest.ts";
 import { mendSplitKeys } from "../leveldb/split-keys.ts";
-import { checkStore, giveUp } from "../leveldb/store-check.ts";
+import { checkStore, setAsideIfDamaged } from "../leveldb/store-check.ts";
 import { StoreDamage, type StoreDamageOptions } from "../leveldb/store-damage.ts";
 import { TableVerifier } from "../leveldb/table-verifier.ts";
 import { reinstateTables } from "../leveldb/table-salvage.ts";
@@ -95,7 +95,7 @@ export async function openDatabase(
     }
   }
   return open().catch(async (error: unknown) => {
-    await giveUp(store, damage, error);
+    await setAsideIfDamaged(store, damage, error);
     return open();
   });
 }

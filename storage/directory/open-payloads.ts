@@ -60,7 +60,7 @@ export async function openPayloads(
     damage.addForThisStart(sentences, keys);
   }
   for (const [file, each] of damaged) {
-    store.giveUp(each);
+    store.ignoreStates(each);
     // An unreadable file may take no link. The collector keeps it as long as the old state stays.
     await damage.keep(files.nameOf(file)).catch(() => {});
     if (each.isOfReferences) {

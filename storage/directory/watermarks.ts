@@ -8,7 +8,7 @@ import { storeFailure } from "../disk/failure.ts";
 import { writeDurably } from "../disk/durable-file.ts";
 import { lineOf, parseLines } from "./checked-lines.ts";
 
-/** The past of a data directory. An old copy lacks the end of it. */
+/** The latest starts of a data directory. An old copy of the directory lacks the last of them. */
 export interface StartHistory {
   readonly instanceId: string;
   /** See `Watermark.rewinds`. */
@@ -17,13 +17,13 @@ export interface StartHistory {
   readonly list: readonly (readonly [incarnation: number, turn: number])[];
   /** A watermark that a peer has seen and that this directory lacks, or null. */
   readonly missed: Watermark | null;
-  /** The first and the last stamp of decisions for which this directory stands still. */
+  /** The first and the last stamp of the decisions for which this node has promised to wait. */
   readonly promised?: { readonly first: number; readonly last: number } | null;
   /** The latest decision that this directory has followed, for members that have missed it. */
   readonly decision?: CopyDecision;
 }
 
-/** The copies with which a cluster goes on after `--accept-old-copy`. */
+/** The copies with which a cluster continues after `--accept-old-copy`. */
 export interface CopyDecision {
   /** A later decision has a higher stamp. */
   readonly stamp: number;

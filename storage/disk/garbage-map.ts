@@ -112,8 +112,9 @@ function joinOverlapping(spans: readonly GarbageSpan[]): GarbageSpan[] {
 }
 
 /**
- * Joins light neighbours, so that at most `spansMax` spans are left. The heavier one takes the
- * bytes of the other, but does not grow. A wide span would hide later deletions within it.
+ * Merges neighbouring spans with little garbage, so that at most `spansMax` spans are left. The
+ * heavier one takes the bytes of the other, but does not grow. A wide span would hide later
+ * deletions within it.
  */
 function joinLightest(spans: GarbageSpan[]): GarbageSpan[] {
   if (spans.length <= spansMax) {

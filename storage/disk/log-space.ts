@@ -3,7 +3,7 @@ import { readdir } from "node:fs/promises";
 import { join } from "node:path";
 
 /** Number of writes after which the directory is searched for a new log file. */
-const writesPerLook = 64;
+const writesPerSearch = 64;
 /** The bytes that are appended to a log at a time. */
 const zeros = new Uint8Array(256 * 1024);
 /** More zeros are appended when fewer than these are left. */
@@ -60,12 +60,12 @@ export class LogSpace {
     if (isWanted && this.#isIdle()) {
       this.#extend();
     }
-    if (this.#writes % writesPerLook === 1) {
-      this.#look().catch(() => {});
+    if (this.#writes % writesPerSearch === 1) {
+      this.#findNewestLog().catch(() => {});
     }
   }
 
-  async #look(): Promise<void> {
+  async #findNewestLog(): Promise<void> {
     const newest = await newestLogIn(this.#directory);
     if (newest !== this.#log) {
       this.#log = newest;

@@ -2,7 +2,10 @@ import { readFileSync } from "node:fs";
 
 /** Time above which a read counts as slow. A read from the system's cache takes microseconds. */
 const slowMs = 0.3;
-/** Most time that one slow read counts for, and the time that each fast read makes up for. */
+/**
+ * Maximum time that one slow read adds to the stalled time, and the time that a fast read
+ * subtracts.
+ */
 const slowCountedMs = 4;
 const fastCreditMs = 0.02;
 /** Time of slow reads after which the disk counts as cold. */
@@ -14,7 +17,7 @@ const readersMax = 8;
 const keysPerRead = 4;
 const waitingKeysMax = 65_536;
 /** Time after which keys are given up if none of them has been read. */
-const patienceMs = 1000;
+const waitMsMax = 1000;
 
 /** Dependencies of `ReadAhead`. */
 export interface ReadAheadOptions {
@@ -120,7 +123,7 @@ export class ReadAhead {
       }
       this.#waiting.delete(pending);
       const nowMs = this.#options.clock();
-      if (nowMs - pending.servedMs > patienceMs) {
+      if (nowMs - pending.servedMs > waitMsMax) {
         this.#waitingKeys -= pending.keys.length;
         pending.done(false);
         continue;

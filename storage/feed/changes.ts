@@ -47,7 +47,10 @@ export interface FeedAnswer extends Omit<RestoredAnswer, "name"> {
   readonly type: "answer";
   /** The name of the answer. */
   readonly key: Uint8Array;
-  /** That of the last change of its command, so no moment has only one of the two. */
+  /**
+   * The revision of its command's last change. So no restore has the change without the answer, or
+   * the answer without the change.
+   */
   readonly revision: Revision;
 }
 
@@ -125,7 +128,7 @@ export function valueOfChange(change: FeedChange): Uint8Array | undefined {
 
 const version = 1;
 
-/** Writes version u8, the place, and then one change after the other. */
+/** Writes version u8, the position, and then one change after the other. */
 export function writeFeedRow(writer: ByteWriter, row: FeedRow): void {
   writer.u8(version);
   writer.varuint(row.position);

@@ -51,7 +51,10 @@ const ownRowBytesMin = 2048;
 /** Size of the rows that one entry may remove or one call may read, and the least cost of a row. */
 const stepBytes = 256 * 1024;
 const rowCostMin = 1024;
-/** An idle shard removes rows so much later, so that a busy one needs no entries for that. */
+/**
+ * An idle shard removes old rows only after this further delay. So a busy shard removes them with
+ * its ordinary log entries, and needs no extra ones.
+ */
 const idleDelayMs = 30_000;
 
 /** The recent changes of a shard, in its replicated state; see README.md. */
@@ -60,19 +63,19 @@ export class StoredFeed {
   readonly #revision: () => number;
   #head: FeedHead | null = null;
   #isChanged = false;
-  /** The place of the first row, if it has been read. */
+  /** The position of the first row, if it has been read. */
   #oldest: FeedPosition | null = null;
   #stamp: FeedStamp | undefined;
   #changes: FeedChange[] = [];
 
-  /** `revision` returns the revision that the changes of the shard count in. */
+  /** `revision` returns the current revision of the shard or the namespace. */
   constructor(store: StateStore, revision: () => number) {
     this.#store = store;
     this.#revision = revision;
     this.reload();
   }
 
-  /** Whether the shard has a feed, or the rest of one. */
+  /** Whether the shard has a feed, even one that is being removed. */
   get exists(): boolean {
     return this.#head !== null;
   }
@@ -126,7 +129,7 @@ export class StoredFeed {
     }
   }
 
-  /** Notes that the feed does not explain the present state. Earlier readers get a gap. */
+  /** Records that the state has changed without the feed. Readers of earlier changes get a gap. */
   interrupt(): void {
     if (this.#head !== null) {
       this.#lose(this.#head, { revision: this.#revision(), position: this.#store.position });
@@ -146,7 +149,7 @@ export class StoredFeed {
     }
   }
 
-  /** Returns whether rows wait for a log entry with this stamp, which would remove them. */
+  /** Returns whether old rows should be removed, which needs a log entry with this stamp. */
   needsEntry(stamp: (() => FeedStamp | undefined) | undefined): boolean {
     const current = this.#head && stamp?.();
     const late = current ? { ...current, keepMs: current.keepMs + idleDelayMs } : undefined;

@@ -46,7 +46,10 @@ export interface DamageFile {
 
 const copiedMark = " copied";
 
-/** The disk has failed before, and people delete the folder for room. So a copy lies beside it. */
+/**
+ * A copy of the file lies beside the folder, because the disk has failed before, and because
+ * operators delete the folder to free space.
+ */
 function pathsOf(folder: string): readonly string[] {
   return [join(folder, "keys"), `${folder}.keys`];
 }

@@ -6,7 +6,10 @@ import { StoreFailure } from "../disk/failure.ts";
 import { LevelDatabase } from "../disk/level-database.ts";
 import { type LevelManifest, readManifest } from "./level-manifest.ts";
 
-/** Returns the error of a start whose findings another start has outdated. */
+/**
+ * Returns the error of a start whose check is out of date, because another start has changed the
+ * store.
+ */
 export function overtaken(path: string): StoreFailure {
   return new StoreFailure(
     "locked",

@@ -96,9 +96,9 @@ async function findManifest(store: string, damage: StoreDamage): Promise<LevelMa
     return await readManifest(store);
   } catch (error) {
     if (!(await restoreCurrent(store))) {
-      return giveUp(store, damage, error);
+      return setAsideIfDamaged(store, damage, error);
     }
-    const manifest = await readManifest(store).catch(() => giveUp(store, damage, error));
+    const manifest = await readManifest(store).catch(() => setAsideIfDamaged(store, damage, error));
     if (manifest !== null) {
       damage.repaired(`${join(store, "CURRENT")} was damaged and has been rewritten`);
     }
@@ -110,7 +110,11 @@ async function findManifest(store: string, damage: StoreDamage): Promise<LevelMa
  * Moves a store that cannot be opened to `damaged/`. Throws `error` again if its cause is not
  * damage.
  */
-export async function giveUp(store: string, damage: StoreDamage, error: unknown): Promise<null> {
+export async function setAsideIfDamaged(
+  store: string,
+  damage: StoreDamage,
+  error: unknown,
+): Promise<null> {
   if (!(error instanceof StoreFailure) || error.code !== "corrupt") {
     throw error;
   }

@@ -66,7 +66,7 @@ export function tablePath(store: string, { number }: Pick<TableFile, "number">):
   return join(store, `${String(number).padStart(6, "0")}.ldb`);
 }
 
-/** The place of a block in its table. */
+/** The offset and the size of a block in its table. */
 export interface BlockHandle {
   readonly offset: number;
   readonly size: number;

@@ -4,7 +4,7 @@ import { damagedFile } from "./level-manifest.ts";
 import type { OpenTables } from "./open-tables.ts";
 import { TableMap } from "./table-map.ts";
 
-/** The places of index and filters in the list of times. The blocks follow. */
+/** The slots of the index and the filters in the list of times. The blocks follow. */
 const indexSlot = 0;
 const filtersSlot = 1;
 const firstBlockSlot = 2;

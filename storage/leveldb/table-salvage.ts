@@ -25,7 +25,7 @@ export async function findNeeded(
   verifier: TableVerifier | null,
 ): Promise<DamagedTable | null> {
   for (const each of damaged) {
-    if (!isEnough(await remainsOf(store, each.table), verifier)) {
+    if (!canOpenWith(await remainsOf(store, each.table), verifier)) {
       return each;
     }
   }
@@ -33,7 +33,7 @@ export async function findNeeded(
 }
 
 /** Only rows may be lost, and only if a verifier refuses their reads. */
-function isEnough({ lost, content }: TableRemains, verifier: TableVerifier | null): boolean {
+function canOpenWith({ lost, content }: TableRemains, verifier: TableVerifier | null): boolean {
   return (
     content !== "missing" &&
     lost.every(({ gte }) => verifier !== null && (gte[0] ?? 0) >= recordKind.state)
@@ -54,7 +54,7 @@ export async function salvage(
   const path = tablePath(store, table);
   // The table is read again, because keeping all of them in memory would have no bound.
   const { lost, content } = await remainsOf(store, table);
-  if (!isEnough({ lost, content }, verifier)) {
+  if (!canOpenWith({ lost, content }, verifier)) {
     throw new StoreFailure("corrupt", `${why}. ${noRepairAdvice}`);
   }
   lost.forEach((keys) => damage.lost.add({ ...keys, why }));

@@ -11,7 +11,9 @@ import { type TurnSegment, TurnIndex } from "./turn-index.ts";
 /** Limits for the size of the long log. */
 export interface LongLogLimits {
   readonly bytesMax: number;
-  /** Returns the size for which the disk has room at the moment. By default, it has enough. */
+  /**
+   * Returns the size that the free disk space allows at the moment. By default, there is no limit.
+   */
   readonly roomBytes?: () => number;
 }
 

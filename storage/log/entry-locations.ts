@@ -8,7 +8,7 @@ interface TermRun {
 }
 
 /**
- * Knows, for the entries of one shard in the long log, the segment and the term of each.
+ * Maps each entry of one shard in the long log to its segment and its term.
  *
  * Old turns also hold entries that a later leader has overwritten. An index and a term identify an
  * entry (R3), so the term tells the valid entry from the others.

@@ -47,7 +47,7 @@ export function handlersOf(tables: Tables): Handlers {
   const { store, locks, groups, queues, idempotency, restore, ledger, arcSteps } = tables;
   const keyCommands = new KeyCommands(tables);
   const end = (due: PostponedExpiration) =>
-    store.stored.ending(() => expire(due, tables, keyCommands));
+    store.stored.readingOnce(() => expire(due, tables, keyCommands));
   const steps = new TransactionSteps({ ...tables, expire: end });
   return {
     put: (command) => keyCommands.put(command),

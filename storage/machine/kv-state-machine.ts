@@ -93,7 +93,7 @@ export class KvStateMachine extends StoredMachine implements StateMachine {
     return this.#tables.arcs.ownership;
   }
 
-  /** The place in the history of changes; see `StateStore.position`. */
+  /** The position in the history of changes; see `StateStore.position`. */
   get position(): LogIndex {
     return this.state.position;
   }
@@ -177,15 +177,15 @@ export class KvStateMachine extends StoredMachine implements StateMachine {
       this.feed.end(!isAligned && !wasLoading && !this.isLoading);
     }
     if (isAligned || (wasLoading && !this.isLoading)) {
-      // Keys have come or gone without events, so watchers read the state anew. Clients could renew
-      // nothing meanwhile, so the remaining times begin now.
+      // Keys were added or removed without events, so watchers must read the state again. Clients
+      // could not renew anything meanwhile, so the remaining times start now.
       this.#resetDerivedState(LogIndex(position - 1), wasLoading);
     } else if (hasChanges) {
       this.history.add(position, events);
       this.#tables.queues.changed(events);
     }
     if (wasClosed && !wasLoading && !this.isClosed) {
-      // Clients could renew nothing meanwhile.
+      // Clients could not renew their keys and locks while the shard was closed.
       this.restartDeadlines();
     }
     if (hasChanges) {
@@ -234,7 +234,7 @@ export class KvStateMachine extends StoredMachine implements StateMachine {
     if (!this.state.isTorn) {
       this.#tables.locks.flush();
     }
-    // Nobody renews a delay, so the time on a standby counts.
+    // Delays keep running: nobody renews them, so the time that has passed on a standby counts.
     this.#tables.deadlines.clear(keepsDelays);
     this.#restoreDeadlines();
   }

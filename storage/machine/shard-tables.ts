@@ -54,7 +54,7 @@ export interface TableHooks {
   endEntry?(index: LogIndex): void;
   /** Writes the changes that only its memory has to the overlay. */
   flush?(): void;
-  /** Reads its memory anew, because a snapshot has replaced the state. */
+  /** Reads the table's rows again, because a snapshot has replaced the state. */
   reload?(): void;
 }
 
@@ -65,8 +65,9 @@ export class AllTables implements Required<TableHooks> {
   readonly #reloading: readonly TableHooks[];
 
   constructor({ features, idempotency, arcs, ...others }: ShardTables) {
-    // The others ask for the feature level. The arcs number the changes of the others, so every
-    // release must end an entry with the answers, then the TTL groups, and then the arcs.
+    // The order matters. The other tables ask for the feature level, so it comes first. The arcs
+    // number the changes of the other tables, so every release must end an entry with the answers,
+    // then the TTL groups, and then the arcs.
     const all = [features, idempotency, ...Object.values(others), arcs].filter(
       (it) => typeof it === "object",
     );
@@ -106,7 +107,10 @@ export function leaderViewOf({ store, locks, keys, groups, deadlines }: ShardTab
   };
 }
 
-/** Opens the tables of a state. `floor` returns that of the log entry that is being applied. */
+/**
+ * Opens the tables of a state. `floor` returns the revision floor of the log entry that is being
+ * applied.
+ */
 export function tablesOf(
   store: StateStore,
   options: KvStateMachineOptions,

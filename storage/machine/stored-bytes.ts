@@ -52,8 +52,8 @@ export class StoredBytes {
   readonly #store: StateStore;
   readonly #groups: TtlGroups;
   readonly #pending = new PendingGrowth();
-  /** The rows of locks for which a waiting command pays. */
-  readonly #paidLocks = new Set<string>();
+  /** The locks whose rows are already counted in the estimate of a waiting command. */
+  readonly #countedLocks = new Set<string>();
 
   constructor(store: StateStore, groups: TtlGroups) {
     this.#store = store;
@@ -61,7 +61,7 @@ export class StoredBytes {
   }
 
   estimate(command: Command): ReadEstimate {
-    const tally = new Tally(this.#store, this.#groups, this.#pending, this.#paidLocks);
+    const tally = new Tally(this.#store, this.#groups, this.#pending, this.#countedLocks);
     const storedBytes = bytesReadBy(command, tally);
     return { storedBytes, sharedBytes: tally.sharedBytes, end: () => tally.end() };
   }
@@ -73,7 +73,7 @@ class Tally implements RowSizes {
   readonly #store: StateStore;
   readonly #groups: TtlGroups;
   readonly #pending: PendingGrowth;
-  readonly #paidLocks: Set<string>;
+  readonly #countedLocks: Set<string>;
   readonly #growths: RowGrowth[] = [];
   readonly #ownLocks: string[] = [];
   /** The TTL groups and locks that are already counted. Null if there are none. */
@@ -83,17 +83,17 @@ class Tally implements RowSizes {
     store: StateStore,
     groups: TtlGroups,
     pending: PendingGrowth,
-    paidLocks: Set<string>,
+    countedLocks: Set<string>,
   ) {
     this.#store = store;
     this.#groups = groups;
     this.#pending = pending;
-    this.#paidLocks = paidLocks;
+    this.#countedLocks = countedLocks;
   }
 
   end(): void {
     this.#growths.forEach((growth) => this.#pending.remove(growth));
-    this.#ownLocks.forEach((row) => this.#paidLocks.delete(row));
+    this.#ownLocks.forEach((row) => this.#countedLocks.delete(row));
   }
 
   ofKey(key: Uint8Array): number {
@@ -111,11 +111,11 @@ class Tally implements RowSizes {
   ofLock(lock: Uint8Array): number {
     const bytes = this.#store.lengthOf(stateTable.locks, lock);
     const row = rowOf(stateTable.locks, lock);
-    if (this.#paidLocks.has(row)) {
+    if (this.#countedLocks.has(row)) {
       this.sharedBytes += sharedLockShare * bytes;
       return 0;
     }
-    this.#paidLocks.add(row);
+    this.#countedLocks.add(row);
     this.#ownLocks.push(row);
     return Math.ceil(searchShare * bytes);
   }
@@ -177,7 +177,7 @@ class Tally implements RowSizes {
 }
 
 /**
- * Returns the size of an old value that the size of the request already pays for. A put at most
+ * Returns the size of an old value that the size of the request already accounts for. A put at most
  * reads the old value, which costs little beside replicating a new one of the same size.
  */
 function coveredBytesOf(operation: KeyOperation): number {
@@ -246,7 +246,7 @@ export function expirationBytesOf(of: DeadlineId, store: StateStore): number {
   const isCold = of.kind === "key" && store.readAhead?.isCold === true;
   return isCold && store.keyOnDisk(stateTable.keys, of.key) !== null
     ? unreadBytes
-    : store.stored.ending(() => bytesEndedWith(of, store));
+    : store.stored.readingOnce(() => bytesEndedWith(of, store));
 }
 
 /** Returns the size of the row that a checkpoint of a lock or a TTL group rewrites. */

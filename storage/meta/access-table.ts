@@ -85,7 +85,10 @@ export class AccessTable {
     return outcome;
   }
 
-  /** Adds the users and roles of a backup; see `withRestored`. With `replaces`, all others go. */
+  /**
+   * Adds the users and roles of a backup; see `withRestored`. With `replaces`, all others are
+   * deleted.
+   */
   restore(restored: RestoredAccess, replaces = false): void {
     this.#replace(withRestored(replaces ? withoutUsers(this.#state) : this.#state, restored));
   }

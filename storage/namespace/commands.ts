@@ -42,8 +42,10 @@ export function applyCommand(tables: NamespaceTables, command: NamespaceCommand)
   return refusal === null ? { type: "done", revision, ttlSeconds } : rejection(refusal);
 }
 
-/** A renewal counts, because the cluster that takes over would let the lease end all the same. */
-/** Returns whether a closed namespace refuses a command. */
+/**
+ * Returns whether a namespace that a switchover has closed refuses a command. It also refuses a
+ * renewal, because the cluster that takes over would let the lease end all the same.
+ */
 export function isRefusedAtGate(command: NamespaceCommand): boolean {
   return command.type === "run"
     ? mayWrite(command.request)

@@ -11,7 +11,7 @@ export interface NamespaceDueOptions {
   readonly historyMs: () => number;
 }
 
-/** A revision that something had reached at a time. */
+/** A revision, and the time at which it was reached. */
 interface Sample {
   readonly atMs: number;
   readonly revision: number;
@@ -46,7 +46,7 @@ export class NamespaceDueCommands {
     this.#options = options;
   }
 
-  /** Notes the revision. Returns the one that the namespace had `historyMs` ago, or -1. */
+  /** Records a sample. Returns the revision that the namespace had `historyMs` ago, or -1. */
   sample(): number {
     const historyMs = this.#options.historyMs();
     const samples = this.#samples;

@@ -33,7 +33,9 @@ import {
 /** The value of a deletion, and of a read without values. */
 export const noValue: Uint8Array = new Uint8Array(0);
 
-/** Number of skips within the history. A further one compacts the revisions before the oldest. */
+/**
+ * Maximum number of skipped ranges of revisions. One more compacts the history up to the oldest.
+ */
 const skipsMax = 1000;
 
 /** The versions of all keys of a namespace. README.md describes the rows. */
@@ -161,7 +163,7 @@ export class NamespaceHistory {
     return this.#store.read(stateTable.namespaceGaps, keyOfNumber(revision), uint.read);
   }
 
-  /** Notes that the changes from the revision `first` to before `end` are unknown. */
+  /** Records that the changes from the revision `first` to before `end` are unknown. */
   noteGap(first: number, end: number): void {
     this.#store.write(stateTable.namespaceGaps, keyOfNumber(first), uint.write, end);
   }
@@ -281,7 +283,10 @@ export class NamespaceHistory {
     }
   }
 
-  /** Returns whether no later attempt of a restore has been here, and then refuses earlier ones. */
+  /**
+   * Returns false if the namespace has seen a later attempt of a restore. Otherwise records this
+   * attempt, so that earlier ones are refused from now on.
+   */
   admits(attempt: number): boolean {
     const row = this.#store.find(stateTable.restoreStage, soleRow);
     const body = this.#store.body(row);
@@ -313,8 +318,8 @@ export class NamespaceHistory {
   }
 
   /** Runs code that reads old changes only once, so that they displace nothing from the cache. */
-  passing(run: () => void): void {
-    this.#store.stored.ending(run);
+  readingOnce(run: () => void): void {
+    this.#store.stored.readingOnce(run);
   }
 
   /** Returns a stored change and the size of its value, but need not read that value. */

@@ -26,7 +26,7 @@ export interface NamespaceTables {
   readonly features: ShardFeatures;
 }
 
-/** A request of the branches that run. */
+/** One request in a branch that the comparisons have chosen. */
 interface Step {
   readonly request: KeyRequest;
   /** Whether the comparisons of a transaction hold. */
@@ -87,7 +87,7 @@ function contentOf(
   return [value ?? kept?.value ?? noValue, lease ?? kept?.lease ?? 0n];
 }
 
-/** Like `run` for all steps, but only counts the keys to delete, and leaves them to later. */
+/** Like `run` for all steps, but only counts the keys to delete. Later log entries delete them. */
 function beginLong({ history, deletion }: NamespaceTables, steps: readonly Step[]): number[] {
   const parts: RangeToDelete[] = [];
   const puts: [sub: number, PutRequest][] = [];
@@ -116,7 +116,7 @@ function beginLong({ history, deletion }: NamespaceTables, steps: readonly Step[
   return counts;
 }
 
-/** The steps of a request, and the reasons against them. */
+/** The steps that a request would run, and the checks that may refuse it. */
 class Plan {
   readonly steps: Step[] = [];
   /** Whether the deletions take several log entries. */

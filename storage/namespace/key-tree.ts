@@ -217,7 +217,7 @@ export class KeyTree {
   }
 }
 
-/** Returns the place of the first key that is not below `key`, from the place `low` on. */
+/** Returns the index of the first key that is not below `key`, searching from the index `low`. */
 export function firstFrom(keys: readonly string[], key: string, low = 0): number {
   for (let high = keys.length; low < high;) {
     const middle = (low + high) >> 1;

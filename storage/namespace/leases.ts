@@ -19,7 +19,7 @@ const frozenMs = 1500;
 /** Time after which an expiration is proposed again if it was not applied. */
 const reofferMs = 2000;
 /** Number of leases that one call of `takeEnded` looks at. */
-const looksMax = 4096;
+const checksMax = 4096;
 
 /**
  * The leases of a namespace. Their deadlines are not part of the state: each replica counts from
@@ -37,8 +37,8 @@ export class Leases {
   readonly #heap = new DeadlineHeap<LeaseDeadline>();
   #deadlines = new Map<bigint, LeaseDeadline>();
   /** The last call of `lead`. */
-  #ledTerm: Term | null = null;
-  #ledMs = -Infinity;
+  #leaderTerm: Term | null = null;
+  #leaderSeenMs = -Infinity;
   /** Every lease counts as renewed at this time. */
   #allRenewedMs = -Infinity;
 
@@ -82,16 +82,16 @@ export class Leases {
   }
 
   /**
-   * Notes that this replica leads now. After an election or a freeze, every lease gets its whole
-   * time to live again, because its client may have been unable to renew it.
+   * Must be called regularly while this replica is the leader. After an election or a freeze, every
+   * lease gets its whole time to live again, because its client may have been unable to renew it.
    */
   lead(term: Term): void {
     const nowMs = this.#clock();
-    if (term !== this.#ledTerm || nowMs - this.#ledMs > frozenMs) {
+    if (term !== this.#leaderTerm || nowMs - this.#leaderSeenMs > frozenMs) {
       this.renewAll();
     }
-    this.#ledTerm = term;
-    this.#ledMs = nowMs;
+    this.#leaderTerm = term;
+    this.#leaderSeenMs = nowMs;
   }
 
   /**
@@ -104,7 +104,7 @@ export class Leases {
       // If the lease exists, its time begins when `restart` has read it.
       return this.get(id)?.ttlSeconds ?? 0;
     }
-    if (deadline.endingTerm === this.#ledTerm) {
+    if (deadline.endingTerm === this.#leaderTerm) {
       return null;
     }
     deadline.renewedMs = this.#clock();
@@ -119,7 +119,7 @@ export class Leases {
   /** Yields the leases whose time is over. The caller must propose the expiration of each. */
   *takeEnded(): Generator<{ readonly id: bigint; readonly index: number }> {
     const nowMs = this.#clock();
-    for (let looks = 0; looks < looksMax; looks++) {
+    for (let checks = 0; checks < checksMax; checks++) {
       const first = this.#heap.first;
       if (first === undefined || first.wakeMs > nowMs) {
         return;
@@ -127,7 +127,7 @@ export class Leases {
       const endMs = this.#endMs(first);
       this.#heap.move(first, endMs > nowMs ? endMs : nowMs + reofferMs);
       if (endMs <= nowMs) {
-        first.endingTerm = this.#ledTerm;
+        first.endingTerm = this.#leaderTerm;
         yield first;
       }
     }

@@ -18,7 +18,7 @@ export interface PendingDeletions {
   readonly revision: number;
   /** The number of all changes of the revision. */
   readonly changes: number;
-  /** If not 0, only the keys of this lease go. */
+  /** If not 0, only the keys of this lease are deleted. */
   readonly lease: bigint;
   /** They do not overlap, and each has keys. */
   readonly parts: readonly RangeToDelete[];
@@ -69,7 +69,7 @@ export class LongDeletion {
   }
 
   reload(): void {
-    this.#remainder = remainderIn(this.#store);
+    this.#remainder = pendingDeletionsIn(this.#store);
   }
 
   /** Takes over the deletions of the present revision. No key may change until they are done. */
@@ -116,8 +116,8 @@ export class LongDeletion {
   }
 }
 
-/** Returns the remainder that a state has, or null. */
-function remainderIn(state: StateStore): PendingDeletions | null {
+/** Returns the pending deletions of a state, or null if it has none. */
+function pendingDeletionsIn(state: StateStore): PendingDeletions | null {
   const body = state.get(stateTable.namespaceDeletion, soleRow);
   // The buffer of a row may be used again.
   return body && decodeWith(remainderField.read, Buffer.from(body));

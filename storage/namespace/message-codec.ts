@@ -64,7 +64,7 @@ export const int64: Field<bigint> = new Field(
   (reader) => (reader.bool() ? idOfBytes(reader.raw(8)) : 0n),
 );
 
-/** A place in the history. */
+/** A position in the history. */
 export const position: Field<HistoryPosition> = struct<HistoryPosition>({
   revision: uint,
   sub: uint,

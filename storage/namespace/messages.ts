@@ -70,8 +70,8 @@ export interface NamespaceEnvelope {
 }
 
 /**
- * The course of a `KeyRequest`. It has no keys or values, so it is small enough to be kept for
- * retries. The node that answers the client reads them from the history.
+ * A summary of what a `KeyRequest` has done. It has no keys or values, so it is small enough to be
+ * kept for retries. The node that answers the client reads them from the history.
  */
 export interface RequestTrace {
   readonly type: "verdict";

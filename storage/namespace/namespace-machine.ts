@@ -246,7 +246,8 @@ export class NamespaceMachine extends StoredMachine implements StateMachine {
     const { history } = this.#tables;
     if (!history.counters.isLoading) {
       // This replica may have missed earlier recoveries, or may be empty. Without a floor, the
-      // first term of the gap passes the last of them. The second passes all, but no restore.
+      // first argument of `max` jumps over the last of them. The second jumps over all, but not
+      // over a restore.
       const era = Math.max(1, eraOf(term));
       const gap = Math.max(era * revisionJump, era * era * revisionJump - this.ownRevision);
       history.jump(jumped(this.ownRevision, hasFeature(level, "clock_jumps") ? floor : 0, gap));

@@ -33,7 +33,7 @@ export interface KeyValue {
   readonly lease: bigint;
 }
 
-/** A place in the history: before the change with this number in this revision. */
+/** A position in the history: before the change with this number in this revision. */
 export interface HistoryPosition {
   readonly revision: number;
   readonly sub: number;

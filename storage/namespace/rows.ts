@@ -30,7 +30,7 @@ export interface LeaseRow {
   readonly index: number;
 }
 
-/** The one row of numbers of a namespace. */
+/** The counters of a namespace. They share one row. */
 export interface NamespaceCounters {
   revision: number;
   compacted: number;

@@ -25,7 +25,7 @@ export function beginSweep(counters: NamespaceCounters, upTo: number): void {
  */
 export function sweep(history: NamespaceHistory, count: number): void {
   if (hasSweep(history.counters)) {
-    history.passing(() => sweepChanges(history, count));
+    history.readingOnce(() => sweepChanges(history, count));
   }
 }
 

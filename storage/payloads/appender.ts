@@ -29,7 +29,7 @@ export class PayloadAppender {
     return this.#current;
   }
 
-  /** Returns the place that `bytes` have after `flush`. They must not change until then. */
+  /** Returns the extent that `bytes` will have after `flush`. They must not change until then. */
   add(bytes: Uint8Array): Extent {
     const info = (this.#current ??= this.#begin());
     const extent = { file: info.number, offset: info.bytes, length: bytes.length };

@@ -22,7 +22,10 @@ export type CollectionEffort = "normal" | "urgent" | "forced";
 
 /** Size of all files, relative to their live bytes, from which they count as crowded. */
 const crowdedRatio = 1.75;
-/** The share of garbage from which a file is collected. Of crowded files, one has `crowded`. */
+/**
+ * The share of garbage from which a file is collected. If the files are crowded, at least one of
+ * them has the share `crowded`.
+ */
 const garbageShare = {
   busy: 1,
   changing: 3 / 4,
@@ -30,10 +33,15 @@ const garbageShare = {
   quiet: 1 / 10,
   forced: 1 / 50,
 };
-/** The node is busy for `quietMs` whenever its log has taken this share of a file's size. */
+/**
+ * The node counts as busy for `quietMs` each time its log has grown by this share of a file's size.
+ */
 const busyShare = 1 / 16;
-/** The longest wait of deleted values for a quiet time, as a multiple of `quietMs`. */
-const patienceFactor = 6;
+/**
+ * Maximum time for which the collection of deleted values waits for a quiet period, as a multiple
+ * of `quietMs`.
+ */
+const waitFactorMax = 6;
 /** Number of files that a round counts after a start. Each takes up to 8,000 reads of rows. */
 const countsPerRound = 6;
 /** A closed file below this share of the maximum size is merged with others. */
@@ -47,8 +55,8 @@ interface EmptiedFile {
 }
 
 /**
- * Returns the space of payloads that nothing points to. It moves the live rest of a file, and then
- * deletes the file. Only one round may run at a time.
+ * Returns the space of payloads that nothing points to. It moves the live payloads out of a file,
+ * and then deletes the file. Only one round may run at a time.
  */
 export class PayloadCollector {
   readonly #options: PayloadCollectorOptions;
@@ -141,7 +149,10 @@ export class PayloadCollector {
     return nowMs - this.#busy.ms < limits.quietMs;
   }
 
-  /** Returns whether the file's deleted values have waited long enough. Replaced ones wait on. */
+  /**
+   * Returns whether the file's deleted values have waited long enough. Replaced values keep
+   * waiting.
+   */
   #isOverdue(info: PayloadFileInfo, nowMs: number): boolean {
     if (info.bytes - info.liveBytes - info.replacedBytes < garbageShare.quiet * info.bytes) {
       this.#deletedMs.delete(info);
@@ -149,7 +160,7 @@ export class PayloadCollector {
     }
     const sinceMs = this.#deletedMs.get(info) ?? nowMs;
     this.#deletedMs.set(info, sinceMs);
-    return nowMs - sinceMs >= patienceFactor * this.#options.limits.quietMs;
+    return nowMs - sinceMs >= waitFactorMax * this.#options.limits.quietMs;
   }
 
   #isWorthIt(

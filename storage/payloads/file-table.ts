@@ -10,7 +10,7 @@ export interface HeldPayload {
   rescued: Uint8Array | null;
 }
 
-/** The knowledge of a process about one payload file. */
+/** What this process knows about one payload file. */
 export class PayloadFileInfo {
   readonly number: number;
   bytes: number;
@@ -48,7 +48,7 @@ export class PayloadFileInfo {
     return this.live === null ? this.bytes : Math.min(this.bytes, sum);
   }
 
-  /** Notes that the log points to the file under `key`, which must not change afterwards. */
+  /** Records that the log points to the file under `key`, which must not change afterwards. */
   noteLogKey(key: Uint8Array): void {
     const { first = key, last = key } = this.logKeys ?? {};
     this.logKeys = {
@@ -115,7 +115,7 @@ export class FileTable {
     this.infos.delete(info.number);
   }
 
-  /** Notes that a row gets another payload in the place of this one, if it had one. */
+  /** Counts the old payload of a row as replaced, if the row had one. */
   noteReplaced(extent: Extent | undefined): void {
     const info = extent && this.infos.get(extent.file);
     if (extent !== undefined && info !== undefined) {

@@ -13,17 +13,17 @@ interface Origin {
 export class PayloadOrigins {
   readonly #byBuffer = new WeakMap<ArrayBufferLike, Origin[]>();
 
-  /** Notes that `bytes`, which never change, are durable at `extent`. */
+  /** Records that `bytes`, which never change, are durable at `extent`. */
   add(bytes: Uint8Array, extent: Extent): void {
     const origins = this.#byBuffer.get(bytes.buffer) ?? [];
     this.#byBuffer.set(bytes.buffer, origins);
     const origin = { start: bytes.byteOffset, extent };
-    // The log may write an old entry again. Its newer place replaces the older one.
+    // The log may write an old entry again. Its newer extent replaces the older one.
     const known = origins.findIndex(({ start }) => start === origin.start);
     origins[known === -1 ? origins.length : known] = origin;
   }
 
-  /** Returns the place of `bytes` if they are a view of a known payload, or null. */
+  /** Returns the extent of `bytes` if they are a view of a known payload, or null. */
   find({ buffer, byteOffset, length }: Uint8Array): Extent | null {
     for (const { start, extent } of this.#byBuffer.get(buffer) ?? []) {
       if (byteOffset >= start && byteOffset + length <= start + extent.length) {

@@ -1,4 +1,4 @@
-/** The place of some bytes in a payload file. */
+/** The location of some bytes in a payload file. */
 export interface Extent {
   readonly file: number;
   readonly offset: number;

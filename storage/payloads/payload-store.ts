@@ -126,7 +126,7 @@ export class PayloadStore {
   }
 
   /** Makes `verify` ignore the rows of these states, whose replicas are being replaced. */
-  giveUp({ keys }: PayloadDamage): void {
+  ignoreStates({ keys }: PayloadDamage): void {
     keys.forEach(({ gte }) => this.#givenUp.add(latin1Of(gte)));
   }
 

@@ -39,7 +39,9 @@ export type KeyState =
   /** The key is new, but its client has used up its share of the space. */
   | { readonly type: "refused"; readonly retryAfterMs: number };
 
-/** The places for the answer to a new key. Valid until the next answer is recorded. */
+/**
+ * The rows in which the answer to a new key can be stored. Valid until the next answer is recorded.
+ */
 export interface AnswerSlot {
   /** A row of its own. Null if `find` has not needed to read that row. */
   readonly own: NamedRow | null;

@@ -24,7 +24,7 @@ interface Queued {
 }
 
 /**
- * The idempotency keys of a shard without the feature `kept_answers`, as in the previous release.
+ * The idempotency keys of a shard without the feature `kept_answers`, as in the first release.
  * The first outcome of a key is kept until too many newer keys or log entries follow.
  *
  * Keys are removed in the order of their first use. The queue with this order is in the database

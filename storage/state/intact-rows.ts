@@ -49,7 +49,7 @@ export class IntactRows {
     );
   }
 
-  /** Adds to `loss`. */
+  /** Adds the description of something that was left out to `loss`. */
   lose(what: string): void {
     this.#losses.push(what);
   }

@@ -17,7 +17,7 @@ export class KeyFilter {
   /** All layers, the newest first. */
   readonly #layers = [this.#newest];
   /** Number of keys until the filter tries to grow. */
-  #room = firstLayerBytes / bytesPerKey;
+  #keysLeft = firstLayerBytes / bytesPerKey;
 
   /** @param bytesLeft returns how much memory the filter may take in addition */
   constructor(bytesLeft: () => number) {
@@ -38,8 +38,8 @@ export class KeyFilter {
     const [at, choice] = [placeIn(words, hash), mix(hash + 1)];
     words[at] = (words[at] ?? 0) | bitsOf(choice);
     words[at + 1] = (words[at + 1] ?? 0) | bitsOf(choice >>> 15);
-    this.#room -= 1;
-    if (this.#room <= 0) {
+    this.#keysLeft -= 1;
+    if (this.#keysLeft <= 0) {
       this.#grow();
     }
   }
@@ -62,13 +62,13 @@ export class KeyFilter {
     const bytes = Math.min(4 * this.#newest.byteLength, affordable);
     // Many small layers would make each look-up slow.
     if (bytes < this.bytes / 8) {
-      this.#room = this.#newest.byteLength / bytesPerKey / 8;
+      this.#keysLeft = this.#newest.byteLength / bytesPerKey / 8;
       return;
     }
     this.#newest = new Int32Array(bytes / 4);
     this.#layers.unshift(this.#newest);
     this.bytes += bytes;
-    this.#room = bytes / bytesPerKey;
+    this.#keysLeft = bytes / bytesPerKey;
   }
 }
 

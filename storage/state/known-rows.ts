@@ -3,12 +3,12 @@ import type { Database, KeyRange } from "../disk/database.ts";
 import { keyAfter } from "../disk/key-ranges.ts";
 import { KeyFilter } from "./key-filter.ts";
 
-/** Number of futile reads before even the smallest state gets a filter. */
+/** Number of misses (reads that find no row) before even the smallest state gets a filter. */
 const missesMin = 64;
-/** Reading this many stored bytes, or this many rows, costs about as much as one futile read. */
+/** Reading this many stored bytes, or this many rows, costs about as much as one miss. */
 const bytesPerMiss = 64 * 1024;
 const rowsPerMiss = 4;
-/** A filter is good enough while it saves this many reads for each futile one. */
+/** A filter is good enough while it saves this many reads for each miss. */
 const savedPerMiss = 8;
 /** Number of keys in one read. It occupies a thread of the pool that also writes the log. */
 const keysPerRead = 512;
@@ -80,10 +80,10 @@ export class KnownRows {
   #isClosed = false;
   /** Number of rows that the last build has found. */
   #rows = 0;
-  /** Numbers of futile reads and of saved reads since the last build. */
+  /** Numbers of misses and of saved reads since the last build. */
   #misses = 0;
   #saved = 0;
-  /** Number of futile reads at which a build is considered. Infinite while that is under way. */
+  /** Number of misses at which a build is considered. Infinite while that is under way. */
   #missesDue = missesMin;
 
   constructor(pool: FilterPool, source: RowSource) {
@@ -109,7 +109,7 @@ export class KnownRows {
     if (this.#misses >= this.#missesDue) {
       this.#missesDue = Infinity;
       // A failed read stops the database, which reports the failure itself.
-      this.#consider().catch(() => this.close());
+      this.#buildIfWorthwhile().catch(() => this.close());
     }
   }
 
@@ -118,7 +118,7 @@ export class KnownRows {
     this.#isClosed = true;
   }
 
-  async #consider(): Promise<void> {
+  async #buildIfWorthwhile(): Promise<void> {
     const { database, range } = this.#source;
     const cost = Math.max(this.#rows / rowsPerMiss, (await database.sizeOf(range)) / bytesPerMiss);
     if (this.#misses < cost) {

@@ -11,7 +11,7 @@ import { keyInTable, stateRowId } from "./state-scan.ts";
 export class NameScan {
   readonly #iterator: DatabaseIterator;
   readonly #overlay: readonly OverlayRow[];
-  #at = 0;
+  #overlayIndex = 0;
   #isDone = false;
 
   /** `range` must lie within one table. */
@@ -28,7 +28,7 @@ export class NameScan {
         (await this.#iterator.nextNames?.(count)) ??
         (await this.#iterator.next(count)).map(([key]) => latin1Of(keyInTable(key)));
       this.#isDone = stored.length === 0;
-      const names = this.#at < this.#overlay.length ? this.#merge(stored) : stored;
+      const names = this.#overlayIndex < this.#overlay.length ? this.#merge(stored) : stored;
       if (names.length > 0) {
         return names;
       }
@@ -42,14 +42,14 @@ export class NameScan {
 
   #merge(stored: readonly string[]): readonly string[] {
     const names: string[] = [];
-    let changed = this.#overlay[this.#at]?.id.slice(1);
+    let changed = this.#overlay[this.#overlayIndex]?.id.slice(1);
     const takeChanged = (name: string): void => {
-      const row = this.#overlay[this.#at];
+      const row = this.#overlay[this.#overlayIndex];
       if (row !== undefined && lengthOfRow(row) > 0) {
         names.push(name);
       }
-      this.#at += 1;
-      changed = this.#overlay[this.#at]?.id.slice(1);
+      this.#overlayIndex += 1;
+      changed = this.#overlay[this.#overlayIndex]?.id.slice(1);
     };
     for (const name of stored) {
       while (changed !== undefined && changed < name) {

@@ -75,7 +75,7 @@ export class RowCheck implements RowVerdict {
     this.#difference = difference;
   };
 
-  /** Makes the digest that of the rows, whatever they have gained or lost. */
+  /** Accepts the rows as they are, by replacing the state's digest with theirs. */
   accept(): void {
     const { digest, adopt } = this.#state;
     assert(this.#difference !== null, "only a known difference is accepted");

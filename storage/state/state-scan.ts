@@ -22,7 +22,7 @@ export class StateScan {
   readonly #digest: StateDigest | null;
   readonly #needsValue: IterateOptions["needsValue"];
   readonly #isReverse: boolean;
-  #at = 0;
+  #overlayIndex = 0;
   #isDone = false;
 
   /**
@@ -67,12 +67,12 @@ export class StateScan {
   #merge(pairs: readonly DatabasePair[]): readonly StateRow[] {
     const rows: StateRow[] = [];
     for (const [key, record] of pairs) {
-      if (this.#at < this.#overlay.length) {
+      if (this.#overlayIndex < this.#overlay.length) {
         const id = stateRowId(key);
         this.#takeOverlay(rows, (row) => (this.#isReverse ? row.id > id : row.id < id));
-        const same = this.#overlay[this.#at];
+        const same = this.#overlay[this.#overlayIndex];
         if (same?.id === id) {
-          this.#at += 1;
+          this.#overlayIndex += 1;
           this.#pushChanged(rows, same);
           continue;
         }
@@ -87,11 +87,11 @@ export class StateScan {
 
   #takeOverlay(rows: StateRow[], wanted: (row: OverlayRow) => boolean): void {
     for (;;) {
-      const row = this.#overlay[this.#at];
+      const row = this.#overlay[this.#overlayIndex];
       if (row === undefined || !wanted(row)) {
         return;
       }
-      this.#at += 1;
+      this.#overlayIndex += 1;
       this.#pushChanged(rows, row);
     }
   }

@@ -202,7 +202,10 @@ export class StateStore {
     }
   }
 
-  /** Runs `write`, with which tables write their memory to the rows. An exception tears it. */
+  /**
+   * Runs `write`, in which tables write their changes from memory to the rows, unless the state is
+   * torn. If `write` throws, the state counts as torn; see `isTorn`.
+   */
   unlessTorn(write: () => void): void {
     if (this.#isTorn) {
       return;

@@ -107,7 +107,7 @@ export class StoredRows {
   }
 
   /** Runs code that reads rows about to be deleted. The cache keeps such rows only briefly. */
-  ending<T>(run: () => T): T {
+  readingOnce<T>(run: () => T): T {
     this.#isEnding = true;
     try {
       return run();

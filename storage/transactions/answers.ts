@@ -21,7 +21,7 @@ type Results = readonly TransactionOperationResult[];
 
 const aboutValues: readonly string[] = ["not_a_number", "value_too_large", "large_value"];
 
-/** Returns the trial of a branch. */
+/** Returns the result that a part would have in one branch. */
 export function branchResultOf(
   { success, failure }: PartVerdict,
   succeeded: boolean,

@@ -19,7 +19,7 @@ export function locksFor(uses: readonly NameUse[]): readonly KeyLock[] {
   return [...names].map(([name, changes]) => ({ name, changes }));
 }
 
-/** Something that has locked names. */
+/** A holder of key locks. */
 export interface KeyLockHolder {
   readonly locks: readonly KeyLock[];
 }
@@ -59,7 +59,7 @@ export class KeyLocks<Holder extends KeyLockHolder> {
     this.#readers.clear();
   }
 
-  /** Returns a holder whose lock excludes this one, or null. */
+  /** Returns a holder whose lock conflicts with this one, or null. */
   conflictWith({ name, changes }: KeyLock): Holder | null {
     const reader = changes ? this.#readers.get(name)?.values().next().value : undefined;
     return this.#writers.get(name) ?? reader ?? null;

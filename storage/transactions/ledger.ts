@@ -30,7 +30,7 @@ export class TransactionLedger {
   readonly #parts = new Map<string, LedgerRecord<PreparedPart>>();
   readonly #decisions = new Map<string, LedgerRecord<StoredDecision>>();
   /** By the name that is locked. */
-  readonly #overdue = new Map<string, readonly PostponedExpiration[]>();
+  readonly #postponed = new Map<string, readonly PostponedExpiration[]>();
   /** The parts that have rows. Some of them may have ended. */
   readonly #stored = new Map<string, PreparedPart>();
   #horizon = Revision(0);
@@ -69,15 +69,15 @@ export class TransactionLedger {
   }
 
   /**
-   * Returns a prepared part that excludes a use of these names, or null. Nobody may lock a name
-   * whose expiration waits, because shared locks could otherwise delay it for ever.
+   * Returns a prepared part that conflicts with a use of these names, or null. Nobody may lock a
+   * name whose expiration waits, because shared locks could otherwise delay it for ever.
    */
   conflictWith(locks: readonly KeyLock[], wouldLock: boolean): PreparedPart | null {
     for (const lock of locks) {
-      const isOverdue = wouldLock && this.#overdue.has(lock.name);
-      const rival = this.locks.conflictWith(isOverdue ? { ...lock, changes: true } : lock);
-      if (rival !== null) {
-        return rival;
+      const hasPostponed = wouldLock && this.#postponed.has(lock.name);
+      const conflict = this.locks.conflictWith(hasPostponed ? { ...lock, changes: true } : lock);
+      if (conflict !== null) {
+        return conflict;
       }
     }
     return null;
@@ -92,7 +92,10 @@ export class TransactionLedger {
     this.#isChanged = true;
   }
 
-  /** Records the level that the shard leaves in the parts that were prepared at it. */
+  /**
+   * Must be called before the shard's feature level rises. Stores the old level in the parts that
+   * were prepared at it, so that they finish by the same rules.
+   */
   leaveLevel(level: FeatureLevel): void {
     for (const [id, part] of this.#parts) {
       const marked = { level, ...part };
@@ -111,11 +114,11 @@ export class TransactionLedger {
     this.#partBytes -= part.bytes.length;
     this.#isChanged = true;
     return part.locks.flatMap(({ name }) => {
-      const due = this.#overdue.get(name);
+      const due = this.#postponed.get(name);
       if (due === undefined || this.locks.conflictWith({ name, changes: true }) !== null) {
         return [];
       }
-      this.#overdue.delete(name);
+      this.#postponed.delete(name);
       return due;
     });
   }
@@ -126,8 +129,11 @@ export class TransactionLedger {
     if (name === null || this.locks.conflictWith({ name, changes: true }) === null) {
       return false;
     }
-    const others = (this.#overdue.get(name) ?? []).filter((each) => each.kind !== kind);
-    this.#overdue.set(name, [...others, { kind, key: Buffer.from(key), owner, deadlineRevision }]);
+    const others = (this.#postponed.get(name) ?? []).filter((each) => each.kind !== kind);
+    this.#postponed.set(name, [
+      ...others,
+      { kind, key: Buffer.from(key), owner, deadlineRevision },
+    ]);
     this.#isChanged = true;
     return true;
   }
@@ -162,7 +168,7 @@ export class TransactionLedger {
         horizon: this.#horizon,
         prepared: [...this.#parts.keys()],
         decisions: [...this.#decisions.values()],
-        overdue: [...this.#overdue.values()].flat(),
+        overdue: [...this.#postponed.values()].flat(),
       });
     }
   }
@@ -187,7 +193,7 @@ export class TransactionLedger {
   /** Reads everything from the current state. */
   reload(): void {
     const { horizon, prepared, decisions, overdue } = readLedger(this.#store);
-    const all = [this.#parts, this.#decisions, this.#overdue, this.#stored, this.locks];
+    const all = [this.#parts, this.#decisions, this.#postponed, this.#stored, this.locks];
     all.forEach((each) => each.clear());
     this.#horizon = horizon;
     this.#partBytes = 0;

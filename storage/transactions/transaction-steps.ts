@@ -23,7 +23,7 @@ import { type KeyLock, locksFor } from "./key-locks.ts";
 import type { TransactionLedger } from "./ledger.ts";
 import { bytesOfPart, isLateCopy, type PostponedExpiration, type PreparedPart } from "./rows.ts";
 
-/** The verdict of a part, and the means to make it true. */
+/** The verdict of a part, and the function that applies the chosen branch. */
 export interface JudgedPart {
   readonly verdict: PartVerdict;
   /** Applies a branch without a refusal. No key may have changed since the verdict. */
@@ -139,7 +139,7 @@ export function isPrepared(ledger: Pick<TransactionLedger, "parts">, command: Co
   return hasPart && ledger.parts.has(command.attempt.id);
 }
 
-/** Returns the result of a command that a prepared part excludes, or null if it may run. */
+/** Returns the result of a command that conflicts with a prepared part, or null if it may run. */
 export function lockedOut(
   ledger: TransactionLedger,
   command: Command,
@@ -148,9 +148,9 @@ export function lockedOut(
   if (ledger.parts.size === 0 || isPrepared(ledger, command)) {
     return null;
   }
-  const rival = ledger.conflictWith(
+  const conflict = ledger.conflictWith(
     locksFor(usesOf(command, view)),
     command.type === "txn_prepare",
   );
-  return rival && { type: "key_locked", home: rival.attempt.home };
+  return conflict && { type: "key_locked", home: conflict.attempt.home };
 }

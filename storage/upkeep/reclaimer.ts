@@ -21,8 +21,8 @@ export class NoRoomError extends Error {
 }
 
 const MiB = 1024 * 1024;
-/** New garbage from which on it is worth looking for ranges to compact. */
-const newsBytesMin = MiB;
+/** Minimum size of new garbage before the reclaimer looks for ranges to compact. */
+const newGarbageBytesMin = MiB;
 /** Part of a range that must be garbage. A disk that is nearly full justifies more work. */
 const garbageShare = { ok: 1 / 10, scarce: 1 / 100 };
 /** Maximum size of a slice. A node that stops must wait for the slice in progress. */
@@ -63,9 +63,9 @@ export class Reclaimer {
     }
   }
 
-  /** Saves the places of the garbage for the next process, if there are notably more. */
+  /** Saves the spans of garbage for the next process, if they have grown notably. */
   async save(): Promise<void> {
-    if (this.#database.garbage.addedBytes - this.#savedBytes >= newsBytesMin) {
+    if (this.#database.garbage.addedBytes - this.#savedBytes >= newGarbageBytesMin) {
       await this.#save();
     }
   }
@@ -75,12 +75,16 @@ export class Reclaimer {
     return this.#database.sizeOf(allKeys);
   }
 
-  /** Compacts the ranges that are worth it. It rests as long as it works. Call it regularly. */
+  /**
+   * Compacts the ranges that are worth it. After each slice it pauses for as long as the slice
+   * took. Call it regularly.
+   */
   async reclaim(run: ReclaimRun): Promise<void> {
     const { garbage } = this.#database;
     const { addedBytes } = garbage;
     const isScarce = this.#space.state !== "ok";
-    const isDue = addedBytes - this.#handledBytes >= newsBytesMin || (isScarce && !this.#wasScarce);
+    const isDue =
+      addedBytes - this.#handledBytes >= newGarbageBytesMin || (isScarce && !this.#wasScarce);
     if (!isDue) {
       await this.#deleteLeftovers();
       return;
@@ -88,12 +92,12 @@ export class Reclaimer {
     this.#taken = garbage.take();
     try {
       await this.#awaitIterators(run);
-      await this.#checkRoom();
+      await this.#checkFreeSpace();
       await this.#database.tables.flush();
       for (const range of await rangesToCompact(
         this.#taken,
         this.#sizeOf,
-        await this.#worth(isScarce),
+        await this.#thresholds(isScarce),
       )) {
         await this.#compact(range, run, 1);
         this.#taken = this.#taken.filter((span) => !isInside(span, range));
@@ -106,14 +110,14 @@ export class Reclaimer {
   }
 
   /**
-   * Rewrites the whole database without a rest. Files that an open iterator can read stay, and
+   * Rewrites the whole database without pauses. Files that an open iterator can read stay, and
    * `reclaim` deletes them later.
    */
   async compactAll(run: ReclaimRun): Promise<void> {
     const { garbage } = this.#database;
     this.#taken = garbage.take();
     try {
-      await this.#checkRoom();
+      await this.#checkFreeSpace();
       await this.#database.tables.flush();
       await this.#compact(allKeys, run, 0);
       await this.#database.tables.flush();
@@ -124,7 +128,7 @@ export class Reclaimer {
   }
 
   /** Frees every byte that it can in a small database. Call it while the disk is nearly full. */
-  async relieve(): Promise<void> {
+  async freeAllSpace(): Promise<void> {
     if ((await this.sizeBytes()) > smallBytesMax) {
       return;
     }
@@ -144,7 +148,7 @@ export class Reclaimer {
   readonly #sizeOf = (range: KeyRange): Promise<number> => this.#database.sizeOf(range);
 
   /** Each compaction also rewrites tables at the ends of its range, more in a deeper database. */
-  async #worth(isScarce: boolean): Promise<CompactionThresholds> {
+  async #thresholds(isScarce: boolean): Promise<CompactionThresholds> {
     const gainBytes = Math.min(4 * MiB, Math.max(MiB / 16, (await this.sizeBytes()) / 4096));
     return { share: isScarce ? garbageShare.scarce : garbageShare.ok, gainBytes };
   }
@@ -160,7 +164,7 @@ export class Reclaimer {
 
   async #compact(range: KeyRange, run: ReclaimRun, restRatio: number): Promise<void> {
     for await (const slice of slicesOf(range, this.#sizeOf, this.#sliceBytes)) {
-      await this.#checkRoom();
+      await this.#checkFreeSpace();
       const startedMs = performance.now();
       this.#mayHaveLeftovers = true;
       const innerKeys: Uint8Array[] = [];
@@ -177,7 +181,7 @@ export class Reclaimer {
     return Math.min(sliceBytesMax, this.#space.limits.lowBytes / 4);
   }
 
-  async #checkRoom(): Promise<void> {
+  async #checkFreeSpace(): Promise<void> {
     const size = await measureSpace(this.#database.path);
     if (!this.#space.canCompact(size)) {
       throw new NoRoomError("the disk has too little free space for a compaction: enlarge it");
@@ -188,7 +192,7 @@ export class Reclaimer {
     if (this.#database.watchIterators()()) {
       this.#mayHaveLeftovers = true;
     } else if (this.#mayHaveLeftovers) {
-      await this.#checkRoom();
+      await this.#checkFreeSpace();
       await this.#database.tables.flush();
       this.#mayHaveLeftovers = false;
     }

@@ -45,7 +45,7 @@ test("free space is counted in fragments, not in the preferred size of a write",
   const sizes = { bsize: 2 ** 20, frsize: 4096, blocks: 2 ** 20, bavail: 256 };
   replace(t, "statfs", () => Promise.resolve(sizes));
   const space = await DiskSpace.open(path);
-  assert.deepEqual(await space.look(), { sizeBytes: 2 ** 32, freeBytes: 2 ** 20 });
+  assert.deepEqual(await space.measure(), { sizeBytes: 2 ** 32, freeBytes: 2 ** 20 });
   assert.equal(space.state, "full");
 });
 
@@ -55,12 +55,12 @@ test("a full disk is ok again with exactly the free space that it asks for", asy
   replace(t, "statfs", () => Promise.resolve(sizes));
   const space = await DiskSpace.open(path);
   sizes.bavail = space.neededBytes;
-  await space.look();
+  await space.measure();
   assert.equal(space.state, "ok");
   sizes.bavail = space.limits.lowBytes - 1;
-  await space.look();
+  await space.measure();
   sizes.bavail = space.neededBytes - 1;
-  await space.look();
+  await space.measure();
   assert.equal(space.state, "low");
 });
 

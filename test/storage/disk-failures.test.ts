@@ -146,20 +146,20 @@ test("a full disk stays full when the reserve is deleted, until there is room fo
   const { reserveBytes, fullBytes } = space.limits;
   assert.equal((await stat(join(mount, "reserve"))).size, reserveBytes);
 
-  const { freeBytes } = await space.look();
+  const { freeBytes } = await space.measure();
   const filler = join(mount, "filler");
   await writeFile(filler, Buffer.alloc(freeBytes - fullBytes + MiB));
-  await space.look();
+  await space.measure();
   assert.equal(space.state, "full");
-  const size = await space.look();
+  const size = await space.measure();
   assert.ok(size.freeBytes >= reserveBytes, "the reserve is deleted");
   assert.equal(space.state, "full", "the node would fill the space of the reserve");
 
   await truncate(filler, freeBytes - 3 * fullBytes);
-  await space.look();
+  await space.measure();
   assert.equal(space.state, "low");
   await rm(filler);
-  await space.look();
+  await space.measure();
   assert.equal(space.state, "ok");
   assert.equal((await stat(join(mount, "reserve"))).size, reserveBytes);
 });
@@ -172,12 +172,12 @@ test("a reserve that a compaction has used returns while the disk is still nearl
   const MiB = 1024 * 1024;
   const space = await DiskSpace.open(mount);
   const tables = join(mount, "tables");
-  await writeFile(tables, Buffer.alloc((await space.look()).freeBytes - MiB));
-  await space.look();
+  await writeFile(tables, Buffer.alloc((await space.measure()).freeBytes - MiB));
+  await space.measure();
   await assert.rejects(stat(join(mount, "reserve")), { code: "ENOENT" });
 
   await truncate(tables, 24 * MiB);
-  await space.look();
+  await space.measure();
   assert.equal(space.state, "low");
   assert.equal((await stat(join(mount, "reserve"))).size, space.limits.reserveBytes);
 });

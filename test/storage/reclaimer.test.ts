@@ -94,7 +94,7 @@ test("on a nearly full disk, no step of a compaction copies the whole store", as
   await batch.write(false);
   const log = () => readFile(join(database.path, "LOG"), "utf8");
   const before = (await log()).length;
-  await new Reclaimer(database, space).relieve();
+  await new Reclaimer(database, space).freeAllSpace();
   const outputs = [...(await log()).slice(before).matchAll(/Compacted .* => (\d+) bytes/g)];
   assert.ok(outputs.length > 0);
   assert.ok(Math.max(...outputs.map(([, bytes]) => Number(bytes))) < 12 * MB, outputs.join("\n"));

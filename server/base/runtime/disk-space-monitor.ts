@@ -55,7 +55,7 @@ export class DiskSpaceMonitor {
 
   async #look(): Promise<void> {
     const { space, clock, compact, log } = this.#options;
-    const size = await space.look();
+    const size = await space.measure();
     this.#report(size);
     // If little space is left, measure it at every tick, because fast writes can fill it within a
     // second.

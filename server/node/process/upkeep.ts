@@ -74,7 +74,7 @@ export class DiskUpkeep {
       space: directory.space,
       compact: async () => {
         for (const reclaimer of this.#scrubber.hasFoundDamage ? [] : reclaimers) {
-          await reclaimer.relieve();
+          await reclaimer.freeAllSpace();
         }
       },
       log,

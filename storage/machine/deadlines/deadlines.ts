@@ -68,7 +68,7 @@ class KindHeaps {
   readonly onWall = new DeadlineHeap<Deadline>();
   /** Number of records that may expire in one tick without being bulk work. */
   readonly promptWrites: number;
-  /** Whether more have been due, and some of them still are. */
+  /** Whether more than `promptWrites` have been due, and some of them still are. */
   hasBacklog = false;
 
   constructor(promptWrites: number) {
@@ -98,7 +98,10 @@ export const deletionBytes = 1024;
 /** Rate at which checkpoints may rewrite rows of locks and groups, and the size of a burst. */
 const checkpointBytesPerMs = 256;
 const checkpointBytesMax = 1024 * 1024;
-/** Records that the rate has excluded come earlier next time, so others are excluded then. */
+/**
+ * A record whose checkpoint the rate limit has skipped is tried earlier next time, so that it is
+ * not always the same records that are skipped.
+ */
 const skippedStepShare = 0.8;
 
 /** Number of checkpoints that a long delay gets on a standby. */
@@ -116,8 +119,8 @@ interface Round {
   readonly nowMs: number;
   readonly wallOffsetMs: number;
   readonly costs: DeadlineCosts;
-  /** Returns the number of further commands for which there is room. */
-  readonly room: () => number;
+  /** Returns how many more commands the round may take. */
+  readonly commandsLeft: () => number;
   readonly left: { wakes: number; bytes: number; writes: number };
   readonly expirations: Uint8Array[];
   readonly plain: Checkpoint[];
@@ -288,7 +291,7 @@ export class Deadlines {
     const { clock, reofferMs, checkpointIntervalMs } = this.#options;
     const { expiryClock } = this;
     const nowMs = clock();
-    this.#asked(nowMs);
+    this.#beginRound(nowMs);
     const mayAdvance = limit > 0 && expiryClock.mayOffer(nowMs, reofferMs);
     const isClockDue =
       mayAdvance &&
@@ -300,7 +303,7 @@ export class Deadlines {
       nowMs,
       wallOffsetMs: this.#wallOffsetMs(nowMs),
       costs,
-      room: () => limit - commands.length - Number(plain.length > 0) - Number(advances()),
+      commandsLeft: () => limit - commands.length - Number(plain.length > 0) - Number(advances()),
       left: { wakes: wakesMax, bytes: dueBytesMax, writes: Math.max(limit, dueWritesMax) },
       expirations: [],
       plain: [],
@@ -324,7 +327,7 @@ export class Deadlines {
     return commands;
   }
 
-  /** Adds the commands for the deadlines of some kinds to a round, as far as it has room. */
+  /** Adds the commands for the deadlines of some kinds to a round, until it is full. */
   #wake(heaps: KindHeaps, round: Round): void {
     const { nowMs, wallOffsetMs, costs, left } = round;
     for (; ; left.wakes--) {
@@ -336,7 +339,7 @@ export class Deadlines {
       const heap = this.#heapOf(first);
       const offsetMs = heap === heaps.onWall ? wallOffsetMs : this.#offsetOf(first);
       const isCheckpoint = nowMs + offsetMs < first.atMs;
-      if (Math.min(left.bytes, left.writes, round.room()) <= 0) {
+      if (Math.min(left.bytes, left.writes, round.commandsLeft()) <= 0) {
         if (round.scope === "prompt" || !isCheckpoint || nowMs < first.wakeMs + overdueMs) {
           return;
         }
@@ -344,7 +347,7 @@ export class Deadlines {
       } else if (costs.isMoving?.(Buffer.from(first.name, "latin1")) === true) {
         heap.move(first, Math.ceil(nowMs + movingWaitMs) + offsetMs);
       } else if (isCheckpoint) {
-        this.#collect(first, round, round.room() > 1);
+        this.#collect(first, round, round.commandsLeft() > 1);
       } else if (nowMs < this.#graceEndMs && first.kind !== "delay") {
         heap.move(first, Math.ceil(this.#graceEndMs) + offsetMs);
       } else {
@@ -406,8 +409,11 @@ export class Deadlines {
     this.#graceEndMs = this.#options.clock() + this.#options.graceMs;
   }
 
-  /** Records a call of `due`: begins the grace of a new leader, and earns bytes for checkpoints. */
-  #asked(nowMs: number): void {
+  /**
+   * Records a call of `due`: begins the grace of a new leader, and refills the budget for
+   * checkpoints.
+   */
+  #beginRound(nowMs: number): void {
     if (nowMs - this.#askedMs > leadGapMs) {
       this.beginGrace();
     }
@@ -427,7 +433,9 @@ export class Deadlines {
     return firstMs <= nowMs ? heap.first : undefined;
   }
 
-  /** Adds the checkpoint of a deadline to a round if there is room, and plans the next attempt. */
+  /**
+   * Adds the checkpoint of a deadline to a round unless that is full, and plans the next attempt.
+   */
   #collect(deadline: Deadline, round: Round, mayAdd: boolean): void {
     const { checkpointIntervalMs, checkpointRecordsMax } = this.#options;
     const { nowMs, costs } = round;

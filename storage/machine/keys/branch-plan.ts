@@ -41,7 +41,7 @@ interface Written<Found> extends JoinableGroups {
 
 const noRevision = Revision(0);
 
-/** Tables that store nothing. */
+/** Tables that discard all writes, for computing a plan. */
 const inMemory: Written<Read> = {
   keys: { put: ({ record }, change) => recordAfter(record, change), delete: () => {} },
   groups: { join: () => noRevision },
@@ -150,7 +150,7 @@ export function planDecided<Found extends Read>(
   const plan =
     (hasFeature(state.level, "prepared_rules") ? null : planBy(level, claimOf)) ??
     planBy(level, lastClaimOf) ??
-    // A rise to level 7 leaves no record in a part.
+    // A part does not record that its shard has risen to level 7, so try the rules before it.
     planBy(featureLevels.job_states, lastClaimOf);
   assert(plan !== null, "the keys of a prepared part stay as they were judged");
   return plan;

@@ -20,7 +20,10 @@ const blockBytesMin = 1024;
 const blocksPerHistory = 8;
 /** Maximum size of the newest changes that are also kept as objects. */
 const freshBytesMax = 32 * 1024;
-/** These objects may keep this many times their size of log entries alive. */
+/**
+ * These objects refer to whole log entries. This is the maximum ratio of those entries' size to
+ * theirs.
+ */
 const entryBytesPerFreshByte = 32;
 /** Readers share a decoded entry, and therefore its JSON, if it has a change of this size. */
 const sharedBytesMin = 4 * 1024;
@@ -30,9 +33,11 @@ const askBytesMax = 4 * 1024;
 
 /** Size from which the changes of an entry are kept as they are, because a copy would cost more. */
 const wholeBytesMin = 8 * 1024;
-/** Such changes may keep this many times their size of buffers alive. */
+/** Maximum ratio of the buffers that such changes refer to, to their own size. */
 const keptPerWholeByte = 1.125;
-/** Number of entries with unread values for which a read of one predicts further reads. */
+/**
+ * After a reader has asked for a previous value, further reads are expected for this many entries.
+ */
 const wantedEntries = 1000;
 
 /** The previous values of the changes of an entry that are still on the disk, by ordinal. */
@@ -84,7 +89,7 @@ export class ChangeHistory {
    * The newest entry if it is larger than the whole history. It is then the only one, and it is not
    * encoded, because the next entry removes it. Otherwise null.
    */
-  #huge: EntryChanges | null = null;
+  #oversized: EntryChanges | null = null;
   readonly #unread = new Map<LogIndex, UnreadValues>();
   #wantedEntries = 0;
   #freshBytes = 0;
@@ -140,18 +145,18 @@ export class ChangeHistory {
     const changes = { index, events };
     const contentBytes = bytesOf(events);
     const bytesMax = this.#bytesMaxFor(contentBytes);
-    if (this.#huge !== null) {
-      this.reset(this.#huge.index);
+    if (this.#oversized !== null) {
+      this.reset(this.#oversized.index);
     }
     if (contentBytes > bytesMax) {
       this.reset(LogIndex(this.#blocks.at(-1)?.lastIndex ?? this.#goneIndex));
-      this.#huge = changes;
+      this.#oversized = changes;
     }
     for (const { revision } of events) {
       this.#revision = Math.max(this.#revision, revision);
     }
     const unreadBytes = this.#hold(changes);
-    if (this.#huge !== null) {
+    if (this.#oversized !== null) {
       return;
     }
     const bytes = this.#keepWhole(changes, contentBytes) ?? this.#write(changes) + unreadBytes;
@@ -198,7 +203,7 @@ export class ChangeHistory {
     const whole = wholeEvents.get(event) ?? withPrevious(event);
     if (whole !== null) {
       wholeEvents.set(event, whole);
-    } else if (this.#huge?.index === index) {
+    } else if (this.#oversized?.index === index) {
       this.reset(index);
     }
     while (whole === null && this.#goneIndex < index && this.#entries > 0) {
@@ -255,7 +260,7 @@ export class ChangeHistory {
   reset(index: LogIndex, revision = this.#revision): void {
     this.#revision = this.#goneRevision = revision;
     this.#unread.forEach((_, each) => this.#release(each));
-    this.#huge = null;
+    this.#oversized = null;
     this.#blocks = [];
     this.#fresh = [];
     this.#freshBytes = 0;
@@ -265,8 +270,8 @@ export class ChangeHistory {
   }
 
   *#read(index: LogIndex): Generator<EntryChanges> {
-    if (this.#huge !== null && this.#huge.index > index) {
-      yield this.#huge;
+    if (this.#oversized !== null && this.#oversized.index > index) {
+      yield this.#oversized;
     }
     const freshFrom = this.#fresh[0]?.changes.index ?? Infinity;
     if (index < freshFrom - 1) {

@@ -69,7 +69,7 @@ export interface KeyChange extends MaybeLarge, MaybeJob {
   readonly firstVersion?: number;
 }
 
-/** The feed of a shard, and the TTL group with an id, which the feed names. */
+/** The feed of a shard, and the look-up of the TTL groups that its changes name. */
 export interface KeyFeed {
   readonly feed: StoredFeed;
   readonly groupWith: (id: Revision) => FeedKey["group"];
@@ -86,7 +86,7 @@ export class KeyTable {
   readonly #onGroupLeft: (group: Revision, key: Uint8Array) => void;
   readonly #feed: KeyFeed;
   #events: ChangeEvent[] = [];
-  /** The home of the transaction whose operations run now. */
+  /** The home shard of the transaction whose operations are being applied. */
   #home: ShardId | null = null;
 
   /**

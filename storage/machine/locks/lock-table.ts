@@ -63,7 +63,7 @@ export interface LockTableOptions {
   readonly onClaimLost: (key: Uint8Array) => void;
   /** Called before a claim with a state expires. Returns true if `onClaimLost` need not follow. */
   readonly onClaimExpired: (key: Uint8Array, claim: ClaimState) => boolean;
-  /** Called before the claim of a job ends that its holder has postponed, and then finished. */
+  /** Called when a holder finishes a job that it has postponed, before the claim ends. */
   readonly onPostponed: (key: Uint8Array, claim: ClaimState) => void;
 }
 
@@ -76,7 +76,7 @@ export interface LockTableOptions {
  * node has failed. The lock then passes to the next client, and all requests of the failed node
  * leave the queue.
  *
- * A shard without the feature `lock_claims` behaves like the previous release: an owner that
+ * A shard without the feature `lock_claims` behaves like the first release: an owner that
  * acquires a lock again keeps its token, and places in the queue do not belong to requests.
  */
 export class LockTable {
@@ -251,7 +251,7 @@ export class LockTable {
     } else if (kind === "lock_holder") {
       const { claim } = found.lock;
       const hasReturned = claim !== undefined && this.#options.onClaimExpired(name, claim);
-      const lock = this.#withoutSilent(name, found.lock);
+      const lock = this.#withoutFailedNode(name, found.lock);
       this.#nextHolder(
         found,
         hasReturned && lock.waiters.length === 0 ? { ...lock, isClaim: false } : lock,
@@ -456,7 +456,7 @@ export class LockTable {
    * If a waiting request has not claimed the lock in time, removes all requests of its node from
    * the queue.
    */
-  #withoutSilent(name: Uint8Array, lock: OpenLock): OpenLock {
+  #withoutFailedNode(name: Uint8Array, lock: OpenLock): OpenLock {
     const { servedBy } = lock.holder;
     if (servedBy === "") {
       return lock;

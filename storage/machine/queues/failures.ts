@@ -1,4 +1,4 @@
-/** Decides the fate of a job whose attempt has failed; see "Queues" in README.md. */
+/** Decides what happens to a job whose attempt has failed; see "Queues" in README.md. */
 import {
   afterFailure,
   type QueueJobState,
@@ -13,7 +13,10 @@ export const expiryError = "the claim expired";
 
 const noPlan: FailurePlan = { isFinal: false, start: null, lifeMs: null };
 
-/** Returns the state of a job after a failure. A worker that reports one has survived the job. */
+/**
+ * Returns the state of a job after a failure. The job is no suspect, because its worker has
+ * survived to report the failure.
+ */
 export function afterReport(
   job: QueueJobState,
   error: string,

@@ -121,7 +121,7 @@ export class Queues {
     return { type: "failed", job, createRevision: record.createRevision };
   }
 
-  /** Judges a job whose claim expires. Returns true if that has reported its return to watches. */
+  /** Updates a job whose claim has expired. Returns true if watches have seen its return. */
   expired(key: Uint8Array, claim: ClaimState): boolean {
     const { keys, features } = this.#options;
     const found = keys.find(key);

@@ -61,20 +61,23 @@ const ownCommands: ReadonlySet<Command["type"]> = new Set([
   "time_passed",
 ]);
 
-/** The commands that collect the large values which a standby has replaced. */
+/** The commands that delete the large values which a standby has replaced. */
 const collection: ReadonlySet<Command["type"]> = new Set([
   "upload_expire",
   "chunk_delete",
   "upload_forget",
 ]);
 
-/** The commands that change nothing which a segment has, besides those that collect values. */
+/**
+ * The further commands that a shard applies while a switchover has closed it. They change nothing
+ * that a backup contains.
+ */
 const passingGate: ReadonlySet<Command["type"]> = new Set([
   "write_gate",
   "restore_stage",
   "revision_close",
   "revive",
-  // The decision of this transaction has preceded the gate of its home shard.
+  // The home shard has decided this transaction before it was closed.
   "txn_finish",
   "txn_inquire",
   "txn_forget",
@@ -83,7 +86,7 @@ const passingGate: ReadonlySet<Command["type"]> = new Set([
   "time_passed",
 ]);
 
-/** Returns whether a shard applies a command although its gate is closed. */
+/** Returns whether a shard applies a command although a switchover has closed it. */
 export function passesGate(type: Command["type"]): boolean {
   return passingGate.has(type) || collection.has(type) || type.startsWith("arcs_");
 }
