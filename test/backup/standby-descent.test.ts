@@ -19,7 +19,7 @@ async function begin() {
   await site.run(2 * intervalMs);
   const source = (given?: string, discard?: string) =>
     new StandbySource(site.target, "", [], given, discard);
-  const place = await source().placeOf((await site.restore("latest")).point);
+  const place = await source().positionOf((await site.restore("latest")).point);
   const standby = { ...place, point_at: new Date(site.now).toJSON() } as never;
   return { site, cluster, copy, early, source, standby, state: `${chain}/${place.applied}` };
 }

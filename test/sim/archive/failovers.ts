@@ -155,7 +155,7 @@ export class Failovers {
     const given = `${id.slice(0, 12)}-${ledger.segments?.pending.at(-1)?.branch}`;
     const source = new StandbySource(target, target.name, keys, given);
     const point = await source.newest();
-    const place = await source.placeOf(point);
+    const place = await source.positionOf(point);
     return { ...place, target: target.name, point_at: new Date(point.atMs).toJSON() } as Standby;
   }
 

@@ -164,7 +164,7 @@ export class Switchovers {
     const { target, keys } = this.#site;
     const { id } = pair.source.disk;
     const { point, content, locks } = await this.#site.restore("latest", null, id);
-    const place = await new StandbySource(target, "", keys).placeOf(point, pair.standby.chain);
+    const place = await new StandbySource(target, "", keys).positionOf(point, pair.standby.chain);
     if (pair.standby.run === run && pair.standby.needs_records) {
       const own = locks.flatMap(({ stamp, lock }) => (stamp === place.stamp ? lock : []));
       pair.standby = { ...pair.standby, ...place };
