@@ -98,6 +98,6 @@ test("no node gives release 0.5.0 a report with a presence, not even one that it
       peers.ask(reportCall, env.nodeId, new Uint8Array(0), { timeoutMs: 1000 }),
     );
     assert.ok(report !== null);
-    assert.equal(report.presence, undefined, env.nodeId);
+    assert.equal(report.contact, undefined, env.nodeId);
   }
 });

@@ -47,7 +47,7 @@ export function keys(stage: Stage): Part {
       }
       checkHistory(stage, history);
       for (const { key, value } of fillers?.refused ?? []) {
-        const place = stage.oracle.positionOf(key, value);
+        const place = stage.oracle.placeOf(key, value);
         check(place === null, "refused-is-not-done", () => `${key}=${value} is in ${place?.shard}`);
       }
     },
