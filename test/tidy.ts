@@ -184,7 +184,7 @@ function checkLayers(file: ParsedFile): readonly Finding[] {
 const keyRoutes = /^server\/protocols\/http\/(kv|batch|locks|queues|ttl-groups|watch|forms)\//;
 /** Places behind the keyspace. HTTP may not import them; `cluster/` only counts for key routes. */
 const behindKeyspace =
-  /^server\/(routing\/|data\/(locks\/|queues\/(take-requests|waiting-line)|keyspace\/(gatekeeper|shard-rules)))/;
+  /^server\/(routing\/|data\/(locks\/|queues\/(take-requests|waiting-line)|keyspace\/(gatekeeper|readiness|rights-checker|shard-rules)))/;
 const shardLookUps = /^(service|ring|shardOf|shardsOf|shardOfPrefix|queryShard|hasFeature)$/;
 
 function checkEntrance(file: ParsedFile): readonly Finding[] {

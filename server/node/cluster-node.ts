@@ -71,7 +71,7 @@ export function buildNode(options: ClusterNodeOptions): ClusterNode {
     ...env,
     calls: router.calls,
     replicas: namespaceReplicas,
-    gatekeeper: data.keyspace.checks,
+    checker: data.keyspace.checks.checker,
     rightsMonitor: data.keyspace.rightsMonitor,
     map: () => meta.newestMap,
     catchUp: () => core.access.catchUp(),

@@ -61,7 +61,7 @@ test("a wait that has succeeded is not reported as refused if the users have lap
     rightsMonitor: { begin: () => ({ lost, end: () => {} }) },
   } as never);
   const rule = { name: "take", targets: () => [], check: () => null };
-  const take = gatekeeper.runWaiting(
+  const take = gatekeeper.checker.runWaiting(
     rule,
     context,
     { waitMs: 1, gone: never },
@@ -81,7 +81,7 @@ test("the loss of a right does not hide an unknown outcome of a wait", async () 
   } as never);
   const rule = { name: "take", targets: () => [], check: () => null };
   const run = inTurn("outcome_unknown", "no_leader");
-  const take = () => gatekeeper.runWaiting(rule, context, { waitMs: 1, gone: never }, run);
+  const take = () => gatekeeper.checker.runWaiting(rule, context, { waitMs: 1, gone: never }, run);
   await assert.rejects(take(), unknown);
   await assert.rejects(take(), { code: "forbidden" });
 });
@@ -109,9 +109,9 @@ test("a contender is refused only after its key and its own lease are gone", asy
 });
 
 test("a compaction whose wait for the sweep fails is not reported as refused", async () => {
-  const gatekeeper = { run: inTurn({ revision: 5 }, "no_leader") };
+  const checker = { run: inTurn({ revision: 5 }, "no_leader") };
   const record = () => ({ name: "n" }) as never;
-  const options = { gatekeeper, clock: () => 0 } as never;
+  const options = { checker, clock: () => 0 } as never;
   const namespace = new OpenNamespace(1 as never, record, options, () => {});
   await assert.rejects(namespace.compact(3, true, { context: () => context } as never), unknown);
 });

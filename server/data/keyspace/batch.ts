@@ -96,7 +96,7 @@ export class Batch {
   async run(): Promise<BatchAnswer> {
     const { operations } = this.#request;
     checkOperations(operations, "operation", this.#limits);
-    await this.#gatekeeper.started(this.#call.context());
+    await this.#gatekeeper.readiness.wait(this.#call.context());
     this.#checkFence();
     const results = new Array<BatchResult>(operations.length);
     const gets = operations.flatMap(({ type, key }, at) => (type === "get" ? { at, key } : []));

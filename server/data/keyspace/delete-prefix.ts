@@ -59,7 +59,7 @@ export async function deletePrefix(
   if (prefix.length === 0) {
     throw new ServiceError("bad_request", "DELETE needs a key, or a ?prefix= that is not empty");
   }
-  await gatekeeper.started(call.context());
+  await gatekeeper.readiness.wait(call.context());
   if (fence !== null) {
     requireShardOfFence(gatekeeper.map, prefix, fence);
   }

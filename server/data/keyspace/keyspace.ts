@@ -97,10 +97,7 @@ export class Keyspace {
   /** Uploads and downloads values that are too large for one command. */
   readonly large: LargeValues;
   /** Checks and records the operations of namespaces and queues. */
-  readonly checks: Pick<
-    Gatekeeper,
-    "map" | "started" | "run" | "runWaiting" | "admit" | "confirm" | "check"
-  >;
+  readonly checks: Pick<Gatekeeper, "map" | "readiness" | "checker" | "check">;
   /** Recognises the watch ids of states that an old copy has undone. */
   readonly ids: IdIssuer;
   readonly #usage: Usage | undefined;
@@ -194,7 +191,7 @@ export class Keyspace {
     if (idempotency === null) {
       return null;
     }
-    await this.#gatekeeper.started(call.context());
+    await this.#gatekeeper.readiness.wait(call.context());
     return hasFeature(this.#gatekeeper.map.featureLevel, "keyed_routes")
       ? new KeyedRequest(this.#gatekeeper, idempotency, call)
       : null;
@@ -208,7 +205,7 @@ export class Keyspace {
   /** Lets the shard of `key` forget the answer that it keeps for an idempotency key. */
   async acknowledge(key: Uint8Array, idempotencyKey: string, call: Call): Promise<void> {
     checkedKey(key, this.limits);
-    await this.#gatekeeper.started(call.context());
+    await this.#gatekeeper.readiness.wait(call.context());
     // A cluster without this feature needs no acknowledgements: it drops old answers when it has
     // too many.
     if (hasFeature(this.#gatekeeper.map.featureLevel, "kept_answers")) {
@@ -237,7 +234,7 @@ export class Keyspace {
 
   /** Begins to list a range of keys in byte order. */
   async scan(request: ScanRequest, call: Call): Promise<Listing> {
-    await this.#gatekeeper.started(call.context());
+    await this.#gatekeeper.readiness.wait(call.context());
     requireFeature(this.#gatekeeper.map, request.reverse ? "list_modes" : null, "a reverse list");
     const limit = Math.min(request.limit, this.limits.pageItemsMax);
     const bytesMax = Math.min(request.bytesMax, this.limits.pageBytesMax);
@@ -254,7 +251,7 @@ export class Keyspace {
 
   /** Counts the first keys of a range. A page with a `moment` counts as of that moment. */
   async count(request: ScanRequest, call: Call): Promise<CountPage> {
-    await this.#gatekeeper.started(call.context());
+    await this.#gatekeeper.readiness.wait(call.context());
     requireFeature(this.#gatekeeper.map, "list_modes", "counting keys");
     if (request.delimiter === null && request.partial === undefined) {
       return countKeys(this.#gatekeeper, request, call);
@@ -266,7 +263,7 @@ export class Keyspace {
   /** Returns the request with a moment: its own, or now. */
   async atMoment(request: SnapshotRequest, call: Call): Promise<ScanRequest> {
     const context = call.context();
-    await this.#gatekeeper.started(context);
+    await this.#gatekeeper.readiness.wait(context);
     requireFeature(this.#gatekeeper.map, "closed_revisions", "a list of one moment");
     await this.#gatekeeper.checkQuery({ ...request, type: "scan" }, context);
     if (request.tag !== undefined && request.tag !== this.clusterTag) {
@@ -316,7 +313,9 @@ export class Keyspace {
       const detail = `a watch takes up to ${selectorsMax} keys and prefixes together`;
       throw new ServiceError("bad_request", detail);
     }
-    selectors.forEach((each) => each.type === "key" && checkedKey(each.key, this.limits));
+    for (const { key } of selectors.filter((each) => each.type === "key")) {
+      checkedKey(key, this.limits);
+    }
     const all = { type: "prefix", prefix: new Uint8Array(0) } as const;
     const filter = selectors.length === 0 ? all : combine(selectors);
     if (filter.type === "any_of") {
@@ -359,7 +358,7 @@ export class Keyspace {
 
   /** Returns one page of the locks with a prefix. */
   async listLocks(request: LockListRequest, call: Call): Promise<LockPage> {
-    await this.#gatekeeper.started(call.context());
+    await this.#gatekeeper.readiness.wait(call.context());
     return listLocks(this.#gatekeeper, request, call);
   }
 

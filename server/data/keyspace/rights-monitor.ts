@@ -16,7 +16,7 @@ export interface MonitoredGrant {
   end(): void;
 }
 
-interface OpenPass {
+interface OpenGrant {
   principal: Principal;
   readonly check: (present: Principal) => Denial | null;
   readonly isClosed: () => boolean;
@@ -33,7 +33,7 @@ interface OpenPass {
 export class RightsMonitor {
   readonly #access: Pick<AccessControl, "isLapsed" | "renewed">;
   readonly #timers: Timers;
-  readonly #open = new Set<OpenPass>();
+  readonly #open = new Set<OpenGrant>();
   #timer: Timer | null = null;
 
   constructor(access: Pick<AccessControl, "isLapsed" | "renewed">, timers: Timers) {
@@ -45,14 +45,14 @@ export class RightsMonitor {
    * Opens a grant. It lasts as long as `check` returns null for the client's present rights, and
    * until `isClosed` says that the cluster is closed.
    */
-  begin(principal: Principal, check: OpenPass["check"], isClosed = () => false): MonitoredGrant {
-    const grant: OpenPass = { principal, check, isClosed, abort: new AbortController() };
+  begin(principal: Principal, check: OpenGrant["check"], isClosed = () => false): MonitoredGrant {
+    const grant: OpenGrant = { principal, check, isClosed, abort: new AbortController() };
     this.#open.add(grant);
     this.#timer ??= this.#timers.after(recheckMs, () => this.#checkAll());
     return { lost: grant.abort.signal, end: () => this.#end(grant) };
   }
 
-  #end(grant: OpenPass): void {
+  #end(grant: OpenGrant): void {
     this.#open.delete(grant);
     if (this.#open.size === 0) {
       this.#timer?.cancel();
@@ -72,7 +72,7 @@ export class RightsMonitor {
       this.#open.size === 0 ? null : this.#timers.after(recheckMs, () => this.#checkAll());
   }
 
-  #objection(grant: OpenPass): ServiceError | null {
+  #objection(grant: OpenGrant): ServiceError | null {
     if (isSuspended(this.#access, grant.principal)) {
       return suspended();
     }

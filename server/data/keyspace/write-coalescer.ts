@@ -49,7 +49,7 @@ export class WriteCoalescer {
   send(): void {
     const waiting = this.#waiting;
     this.#waiting = [];
-    const groups = this.#gatekeeper.hasStarted
+    const groups = this.#gatekeeper.readiness.isReady
       ? groupsOf(this.#gatekeeper.map, waiting)
       : waiting.map((write) => ({ writes: [write] }));
     for (const { writes } of groups) {

@@ -95,7 +95,7 @@ export class Transfers implements LargeValues {
     const gatekeeper = this.#gatekeeper;
     const put = { ...head, value: new Uint8Array(0) };
     checkSizes(put, this.#options.sizes);
-    await gatekeeper.started(call.step());
+    await gatekeeper.readiness.wait(call.step());
     await gatekeeper.check(put, call.step());
     // A retry must get its first answer, and a lost lock is reported before a condition.
     if (put.condition !== null && put.fence === null && idempotency === null) {

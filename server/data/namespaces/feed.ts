@@ -137,7 +137,13 @@ export class NamespaceFeed {
         const alarms = [...this.#alarms];
         this.#alarms.clear();
         this.#alarmMin = Infinity;
-        alarms.forEach(([wake, at]) => (at <= this.revision ? wake() : this.setAlarm(wake, at)));
+        for (const [wake, at] of alarms) {
+          if (at <= this.revision) {
+            wake();
+          } else {
+            this.setAlarm(wake, at);
+          }
+        }
       }
     }
     this.#live = null;
@@ -218,7 +224,10 @@ export class NamespaceFeed {
     } catch (error) {
       try {
         this.#options.checkExists();
-        await (isTemporary(error) ? pause(this.#options.timers, retryMs) : Promise.reject(error));
+        if (!isTemporary(error)) {
+          throw error;
+        }
+        await pause(this.#options.timers, retryMs);
       } catch (lasting) {
         cursor.watchers.forEach((watcher) => watcher.fail(lasting));
       }

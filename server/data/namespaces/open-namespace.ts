@@ -24,7 +24,7 @@ import { afterWrite } from "../../base/api/writes.ts";
 import { diskFull } from "../../routing/failures.ts";
 import { pause, type Timers } from "../../base/runtime/timers.ts";
 import type { Call } from "../keyspace/call.ts";
-import type { Gatekeeper, OperationRule } from "../keyspace/gatekeeper.ts";
+import type { OperationRule, RightsChecker } from "../keyspace/rights-checker.ts";
 import type {
   AtRevision,
   LeaseState,
@@ -51,7 +51,7 @@ import { StreamWatches } from "./watches.ts";
 
 /** The parts of a node that every namespace uses. */
 export interface OpenNamespaceOptions extends NamespaceShardOptions {
-  readonly gatekeeper: Pick<Gatekeeper, "run" | "admit" | "confirm">;
+  readonly checker: Pick<RightsChecker, "run" | "admit" | "confirm">;
   readonly rightsMonitor: RightsMonitor;
   readonly isDiskLow: (shard: ShardId) => boolean;
   readonly random: () => number;
@@ -243,7 +243,7 @@ export class OpenNamespace implements Namespace {
       const rule = this.#rights.rule("lease", () =>
         lease.keys.map((key) => ["read", rangeOfKey(key)]),
       );
-      await this.#options.gatekeeper.confirm(rule, context);
+      await this.#options.checker.confirm(rule, context);
       return lease;
     });
   }
@@ -271,7 +271,7 @@ export class OpenNamespace implements Namespace {
     const withRule = <T>(rule: OperationRule, run: () => Promise<T>): Promise<T> =>
       this.#withRule(rule, call, async (context) => {
         const result = await run();
-        this.#options.gatekeeper.admit(rule, context);
+        this.#options.checker.admit(rule, context);
         return result;
       });
     const own = { shard: this.#shard, feed: this.#feed, rights: this.#rights, status, withRule };
@@ -375,7 +375,7 @@ export class OpenNamespace implements Namespace {
     this.#record();
     // Most requests need no signal, and aborting one at their end is expensive.
     const deadlineMs = this.#options.clock() + call.timeoutMs;
-    return this.#options.gatekeeper.run(
+    return this.#options.checker.run(
       rule,
       isLong ? call.step() : { ...call.context(), deadlineMs },
       run,
@@ -383,7 +383,7 @@ export class OpenNamespace implements Namespace {
   }
 
   #admitting(rule: OperationRule): (context: RequestContext) => RequestContext {
-    return (context) => this.#options.gatekeeper.admit(rule, context);
+    return (context) => this.#options.checker.admit(rule, context);
   }
 
   #checkDisk(grows: boolean): void {

@@ -10,7 +10,7 @@ import {
 import { type Denial, lacksInRange, prefixOfRange } from "../../base/access/authorize.ts";
 import type { AccessTarget } from "../../base/access/operation-keys.ts";
 import type { Principal } from "../../base/api/principal.ts";
-import type { OperationRule } from "../keyspace/gatekeeper.ts";
+import type { OperationRule } from "../keyspace/rights-checker.ts";
 
 /** A permission that a client needs for some keys of a namespace. */
 export type RangeNeed = readonly [Permission, NamespaceRange];

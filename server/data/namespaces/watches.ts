@@ -6,7 +6,7 @@ import {
 } from "../../../storage/namespace/requests.ts";
 import type { Timer, Timers } from "../../base/runtime/timers.ts";
 import type { Call, WaitingPart } from "../keyspace/call.ts";
-import type { OperationRule } from "../keyspace/gatekeeper.ts";
+import type { OperationRule } from "../keyspace/rights-checker.ts";
 import type {
   NamespaceWatch,
   WatchClient,

@@ -9,7 +9,7 @@ import type { WorkObserver } from "../../base/api/work-observer.ts";
 import { afterWrite } from "../../base/api/writes.ts";
 import type { Call } from "../keyspace/call.ts";
 import type { WriteCoalescer } from "../keyspace/write-coalescer.ts";
-import type { OperationRule } from "../keyspace/gatekeeper.ts";
+import type { OperationRule } from "../keyspace/rights-checker.ts";
 import { type Keyspace, signalsOf } from "../keyspace/keyspace.ts";
 import { checkedKey } from "../keyspace/limits.ts";
 import { judgement } from "../keyspace/operations.ts";
@@ -72,7 +72,7 @@ export class QueueService {
       return key;
     }
     const context = call.context();
-    await this.#checks.started(context);
+    await this.#checks.readiness.wait(context);
     requireFeature(this.#checks.map, "kept_choices", "adding a job with an Idempotency-Key");
     // A client that may not write the key must not fill the kept answers.
     await this.#checks.check({ ...judgement, key, fence: null }, context);
@@ -107,7 +107,7 @@ export class QueueService {
     idempotency: IdempotencyKey | null,
   ): Promise<readonly TakenKey[]> {
     checkedKey(request.prefix, this.#keyspace.limits);
-    await this.#checks.started(call.context());
+    await this.#checks.readiness.wait(call.context());
     requireFeature(this.#checks.map, "queues", "taking a key from a queue");
     if (request.policy !== undefined) {
       checkedKey(request.policy.limit?.failed ?? request.prefix, this.#keyspace.limits);
@@ -117,7 +117,7 @@ export class QueueService {
     const choices = this.#keyspace.choicesOf(request.prefix, idempotency);
     const buryTaken = (taken: TakenKey): Promise<void> => this.#buryTaken(taken, call);
     const waiting = { ...request, ...signalsOf(call), choices, bury: buryTaken };
-    const taken = await this.#checks.runWaiting(
+    const taken = await this.#checks.checker.runWaiting(
       ruleOfTake(request),
       call.context(),
       waiting,

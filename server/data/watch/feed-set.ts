@@ -142,7 +142,11 @@ export class FeedSet {
       const owners = new Set(this.ownersIn(layout));
       const open = [...owners].filter((shard) => sought.get(shard) !== layout.lastMoves.get(shard));
       if (open.length === 0) {
-        this.#feeds.forEach((feed) => owners.has(feed.shard) || this.#remove(feed));
+        for (const feed of this.#feeds.values()) {
+          if (!owners.has(feed.shard)) {
+            this.#remove(feed);
+          }
+        }
         this.#passed = layout.lastMove;
         return;
       }

@@ -74,7 +74,9 @@ export class Outputs {
 
   /** Creates the file of the audit log if it is missing. Rejects if it cannot be written. */
   async openAudit(): Promise<void> {
-    await (this.audit instanceof AuditFile ? this.audit.create() : null);
+    if (this.audit instanceof AuditFile) {
+      await this.audit.create();
+    }
   }
 
   #createLog(): Log {

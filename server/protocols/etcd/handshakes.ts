@@ -94,7 +94,11 @@ function shownBy(socket: TLSSocket, isTrusted: boolean): ShownCertificate | null
     return { name: null, expiresMs: Infinity };
   }
   const chain = new Set([shown]);
-  chain.forEach(({ issuerCertificate }) => issuerCertificate && chain.add(issuerCertificate));
+  for (const { issuerCertificate } of chain) {
+    if (issuerCertificate) {
+      chain.add(issuerCertificate);
+    }
+  }
   // An authority that has expired was not needed to verify the certificate.
   const ends = [...chain].map(({ valid_to = "" }) => Date.parse(valid_to));
   const laterEnds = ends.filter((endMs) => endMs > Date.now());
