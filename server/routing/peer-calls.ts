@@ -31,15 +31,6 @@ type Reply = Uint8Array | null | Promise<Uint8Array | null>;
 /** The form of bytes that the caller encodes itself. */
 export const bytesForm: CallForm<Uint8Array> = { encode: (it) => it, decode: (it) => it };
 
-/** Returns the value of JSON from another node, or undefined if the bytes are malformed. */
-export function decodeJson(bytes: Uint8Array): unknown {
-  try {
-    return JSON.parse(Buffer.from(bytes).toString());
-  } catch {
-    return undefined;
-  }
-}
-
 /** Returns the form of a declared field. */
 export function formOf<T>(field: Field<T>): CallForm<T> {
   return {

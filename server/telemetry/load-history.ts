@@ -1,8 +1,9 @@
 import { hasFeature } from "../../cluster/feature-level.ts";
 import type { NodeId } from "../../cluster/types.ts";
+import { decodeJson, shape } from "../base/api/json-shape.ts";
 import { isWork, type NodeLoad, type WorkCount } from "../base/api/node-load.ts";
 import type { NodeCore } from "../routing/node-core.ts";
-import { bytesForm, decodeJson, type PeerCall } from "../routing/peer-calls.ts";
+import { bytesForm, type PeerCall } from "../routing/peer-calls.ts";
 
 type Work = Pick<NodeLoad, "reads" | "writes">;
 
@@ -13,7 +14,7 @@ export interface LoadInterval extends Work {
   readonly durationMs: number;
 }
 
-/** The intervals of each node, oldest first. Null for a node that did not tell them. */
+/** The intervals of each node, oldest first. Null for a node that did not answer. */
 export type HistoryByNode = ReadonlyMap<NodeId, readonly LoadInterval[] | null>;
 
 /** The dependencies of `LoadHistory`. */
@@ -31,7 +32,7 @@ const intervalMs = 10_000;
 const keptMs = 3_600_000;
 /** A longer interval means that the process was paused. It is left out, and so becomes a gap. */
 const intervalMsMax = 2 * intervalMs;
-const patienceMs = 1000;
+const timeoutMs = 1000;
 /** Callers within this time share the answers of the other nodes. */
 const sharedForMs = 1000;
 
@@ -40,6 +41,9 @@ interface ReceivedIntervals {
   readonly atMs: number;
   readonly intervals: readonly LoadInterval[] | null;
 }
+
+const { number, object } = shape;
+const isInterval = object({ ageMs: number, durationMs: number, reads: isWork, writes: isWork });
 
 const historyCall: PeerCall<Uint8Array, readonly LoadInterval[]> = {
   kind: "history",
@@ -60,8 +64,10 @@ const historyCall: PeerCall<Uint8Array, readonly LoadInterval[]> = {
 export class LoadHistory {
   readonly #options: LoadHistoryOptions;
   readonly #samples: (Work & { readonly atMs: number })[] = [];
-  #round: { readonly atMs: number; readonly told: Promise<[NodeId, ReceivedIntervals][]> } | null =
-    null;
+  #round: {
+    readonly atMs: number;
+    readonly answers: Promise<[NodeId, ReceivedIntervals][]>;
+  } | null = null;
 
   constructor(options: LoadHistoryOptions) {
     this.#options = options;
@@ -83,12 +89,12 @@ export class LoadHistory {
     const { clock, members } = this.#options;
     if (this.#round === null || clock() - this.#round.atMs >= sharedForMs) {
       const asked = members().map((node) => this.#ask(node));
-      this.#round = { atMs: clock(), told: Promise.all(asked) };
+      this.#round = { atMs: clock(), answers: Promise.all(asked) };
     }
-    const told = await this.#round.told;
+    const answers = await this.#round.answers;
     const nowMs = clock();
     return new Map(
-      told.map(([node, { atMs, intervals }]) => [
+      answers.map(([node, { atMs, intervals }]) => [
         node,
         intervals?.map((each) => ({ ...each, ageMs: each.ageMs + nowMs - atMs })) ?? null,
       ]),
@@ -102,7 +108,7 @@ export class LoadHistory {
     if (node === nodeId) {
       intervals = this.#own();
     } else if (level !== null && hasFeature(level, "load_history")) {
-      intervals = await peers.ask(historyCall, node, new Uint8Array(), { timeoutMs: patienceMs });
+      intervals = await peers.ask(historyCall, node, new Uint8Array(), { timeoutMs });
     }
     return [node, { atMs: clock(), intervals }];
   }
@@ -127,9 +133,4 @@ export class LoadHistory {
 
 function between(start: WorkCount, end: WorkCount): WorkCount {
   return { buckets: end.buckets.map((count, at) => count - (start.buckets[at] ?? 0)) };
-}
-
-function isInterval(value: Partial<Record<keyof LoadInterval, unknown>> | null): boolean {
-  const { ageMs, durationMs, reads, writes } = value ?? {};
-  return Number.isFinite(ageMs) && Number.isFinite(durationMs) && isWork(reads) && isWork(writes);
 }

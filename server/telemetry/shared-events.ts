@@ -2,7 +2,8 @@ import { hasFeature } from "../../cluster/feature-level.ts";
 import type { NodeId } from "../../cluster/types.ts";
 import type { ClusterEvent, ClusterEventKind } from "../base/api/events.ts";
 import type { NodeCore } from "../routing/node-core.ts";
-import { bytesForm, decodeJson, type PeerCall } from "../routing/peer-calls.ts";
+import { decodeJson } from "../base/api/json-shape.ts";
+import { bytesForm, type PeerCall } from "../routing/peer-calls.ts";
 
 /** The dependencies of `SharedEvents`. */
 export interface SharedEventsOptions extends Pick<NodeCore, "peers" | "levelOf"> {

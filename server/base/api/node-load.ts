@@ -1,3 +1,5 @@
+import { decodeJson, shape } from "./json-shape.ts";
+
 /**
  * Work that a node has done since its process started, and what it uses now. All counts only grow,
  * so the work of a period is the difference between the counts at its end and at its start.
@@ -16,23 +18,23 @@ export interface NodeLoad {
   readonly machineIdleMs: number;
   /** Number of processors of the machine. */
   readonly machineProcessors: number;
-  /** The processors to which a container limits the node. Earlier releases do not say. */
+  /** The processors to which a container limits the node. Absent in earlier releases. */
   readonly processorLimit?: number | null;
   /** Releases up to 0.5.0 include mapped files; see `ownMemoryBytes`. */
   readonly memoryBytes: number;
   /** Number of shards that the node leads. */
   readonly leaderships: number;
-  /** The round trips to the reachable peers, by their ids. Earlier releases do not say. */
+  /** The round trips to the reachable peers, by their ids. Absent in earlier releases. */
   readonly roundTripsMs?: Readonly<Record<string, number>>;
-  /** Round trip to a majority, in the node's slowest shard. Earlier releases do not say. */
+  /** Round trip to a majority, in the node's slowest shard. Absent in earlier releases. */
   readonly majorityMs?: number | null;
-  /** Seconds of the last minute in which the process has stalled. Earlier releases do not say. */
+  /** Seconds of the last minute in which the process has stalled. Absent in earlier releases. */
   readonly stalledSeconds?: number;
   /** Size and free space of the disk with the data directory. Null until they are known. */
   readonly disk: {
     readonly sizeBytes: number;
     readonly freeBytes: number;
-    /** Whether it is nearly full. Earlier releases do not say. */
+    /** Whether it is nearly full. Absent in earlier releases. */
     readonly isLow?: boolean;
     /** Free space at which it is no longer nearly full. */
     readonly neededBytes?: number | undefined;
@@ -46,7 +48,7 @@ export interface NodeLoad {
   readonly etcd?: readonly { readonly namespace: string; readonly address: string }[];
   /** The report for GET /v1/health, if it was asked for. Earlier releases send none. */
   readonly report?: unknown;
-  /** The release that the node runs. Earlier releases do not say. */
+  /** The release that the node runs. Absent in earlier releases. */
   readonly version?: string;
   /** The replicas whose keys are counted, if they were asked for. Earlier releases send none. */
   readonly sizes?: readonly ShardSize[];
@@ -54,10 +56,10 @@ export interface NodeLoad {
   readonly usage?: readonly UserUsage[];
 }
 
-const usageCounts = ["operations", "inBytes", "outBytes", "limited"] as const;
-
 /** The work of a user. `limited` counts the requests that its limit has refused or delayed. */
-export type UsageCounts = Readonly<Record<(typeof usageCounts)[number], number>>;
+export type UsageCounts = Readonly<
+  Record<"operations" | "inBytes" | "outBytes" | "limited", number>
+>;
 
 /** The work of a user on one node: since the start of the node, and during the last seconds. */
 export interface UserUsage {
@@ -93,79 +95,34 @@ export function encodeLoad(load: NodeLoad): Uint8Array {
 
 /** Decodes the load of another node. Returns null if the bytes are malformed. */
 export function decodeLoad(bytes: Uint8Array): NodeLoad | null {
-  try {
-    const load: unknown = JSON.parse(Buffer.from(bytes).toString());
-    return isLoad(load) ? load : null;
-  } catch {
-    return null;
-  }
+  const load = decodeJson(bytes);
+  return isLoad(load) ? (load as NodeLoad) : null;
 }
 
-const numbers = [
-  "uptimeMs",
-  "loopBusyMs",
-  "processorMs",
-  "machineIdleMs",
-  "machineProcessors",
-  "memoryBytes",
-  "leaderships",
-] as const satisfies readonly (keyof NodeLoad)[];
-
-function isLoad(value: unknown): value is NodeLoad {
-  if (!isRecord(value)) {
-    return false;
-  }
-  const { disk, reads, writes, etcd = [] } = value;
-  if (
-    !Array.isArray(etcd) ||
-    !etcd.every((each) => isRecord(each) && typeof each["address"] === "string")
-  ) {
-    return false;
-  }
-  const { version = "", sizes = [], usage = [] } = value;
-  if (
-    typeof version !== "string" ||
-    !Array.isArray(usage) ||
-    !usage.every(isUsage) ||
-    !Array.isArray(sizes) ||
-    !sizes.every((each) => hasNumbers(each, ["shard", "keys", "bytes"]))
-  ) {
-    return false;
-  }
-  const isDisk = disk === null || hasNumbers(disk, ["sizeBytes", "freeBytes"]);
-  const { roundTripsMs = {}, majorityMs, stalledSeconds = 0 } = value;
-  if (
-    !isRecord(roundTripsMs) ||
-    ![majorityMs ?? 0, stalledSeconds, ...Object.values(roundTripsMs)].every(isNumber)
-  ) {
-    return false;
-  }
-  const limit = value["processorLimit"] ?? 1;
-  const isLimit = isNumber(limit) && limit > 0;
-  return isDisk && isLimit && hasNumbers(value, numbers) && isWork(reads) && isWork(writes);
-}
-
-function isUsage(value: unknown): boolean {
-  return (
-    isRecord(value) &&
-    typeof value["user"] === "string" &&
-    [value["total"], value["perSecond"]].every((each) => hasNumbers(each, usageCounts))
-  );
-}
+const { number, string, optional, nullable, nullish, list, record, object } = shape;
 
 /** Returns whether a value from another node is a `WorkCount`. */
-export function isWork(value: unknown): value is WorkCount {
-  return isRecord(value) && Array.isArray(value["buckets"]) && value["buckets"].every(isNumber);
-}
+export const isWork = object({ buckets: list(number) });
 
-function hasNumbers(value: unknown, names: readonly string[]): boolean {
-  return isRecord(value) && names.every((name) => isNumber(value[name]));
-}
+const isUsage = object({ operations: number, inBytes: number, outBytes: number, limited: number });
 
-function isRecord(value: unknown): value is Readonly<Record<string, unknown>> {
-  return typeof value === "object" && value !== null;
-}
-
-function isNumber(value: unknown): value is number {
-  return typeof value === "number" && Number.isFinite(value);
-}
+const isLoad = object({
+  uptimeMs: number,
+  loopBusyMs: number,
+  processorMs: number,
+  machineIdleMs: number,
+  machineProcessors: number,
+  processorLimit: nullish((limit) => number(limit) && Number(limit) > 0),
+  memoryBytes: number,
+  leaderships: number,
+  roundTripsMs: optional(record(number)),
+  majorityMs: nullish(number),
+  stalledSeconds: optional(number),
+  disk: nullable(object({ sizeBytes: number, freeBytes: number })),
+  reads: isWork,
+  writes: isWork,
+  etcd: optional(list(object({ address: string }))),
+  version: optional(string),
+  sizes: optional(list(object({ shard: number, keys: number, bytes: number }))),
+  usage: optional(list(object({ user: string, total: isUsage, perSecond: isUsage }))),
+});

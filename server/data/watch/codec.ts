@@ -1,19 +1,10 @@
-import { ShardId } from "../../../cluster/types.ts";
 import { readEvent, writeEvent } from "../../../storage/commands/record-codec.ts";
-import { Field, optional } from "../../../storage/codec/fields.ts";
-import {
-  type ByteReader,
-  type ByteWriter,
-  CodecError,
-  decodeWith,
-  encodeWith,
-  expectVersion,
-  readList,
-  writeList,
-} from "../../../storage/codec/wire-codec.ts";
+import { shardIdField } from "../../../storage/commands/reconfiguration-codec.ts";
+import * as field from "../../../storage/codec/fields.ts";
+import { bool, Field, list, struct, uint, union } from "../../../storage/codec/fields.ts";
+import { formOf } from "../../routing/peer-calls.ts";
 import type { KeySelector, WatchFilter, WatchPosition } from "../../base/api/service.ts";
 import type { ChangeChunk, LoggedChange, WantedChanges } from "./changes.ts";
-import { nameOf } from "./filter.ts";
 import type { ShardMoves, WatchedMove } from "./moves.ts";
 
 /*
@@ -27,10 +18,6 @@ import type { ShardMoves, WatchedMove } from "./moves.ts";
  * The transport carries them in a `ForwardRequest` of kind "watch" and in its response.
  */
 const version = 1;
-const code = {
-  filter: { key: 1, prefix: 2, any_of: 3 },
-  answer: { changes: 1, gone: 2 },
-} as const;
 
 /** A request for changes of a shard, sent to a node with a replica of the shard. */
 export interface WatchPoll extends WantedChanges {
@@ -58,151 +45,82 @@ export type WatchAnswer =
     }
   | { readonly type: "gone" };
 
-/** Encodes a poll for `decodePoll`. */
-export function encodePoll(poll: WatchPoll): Uint8Array {
-  return encodeWith((writer) => {
-    writer.u8(version);
-    optionalPosition.write(writer, poll.after);
-    writeFilter(writer, poll.filter);
-    writer.bool(poll.wantPrevious);
-    writer.varuint(poll.bytesMax);
-    writer.varuint(poll.waitMs);
-    if (poll.lastMove !== undefined) {
-      writer.varuint(poll.lastMove);
-    }
-  }, undefined);
-}
+const position = struct<WatchPosition>({ index: uint, events: uint });
 
-/** Decodes a poll. Throws a CodecError if the bytes are malformed. */
-export function decodePoll(bytes: Uint8Array): WatchPoll {
-  return decodeWith((reader) => {
-    expectVersion(reader, version, "a watch poll");
-    return {
-      after: optionalPosition.read(reader),
-      filter: readFilter(reader),
-      wantPrevious: reader.bool(),
-      bytesMax: reader.varuint(),
-      waitMs: reader.varuint(),
-      ...(reader.remaining > 0 && { lastMove: reader.varuint() }),
-    };
-  }, bytes);
-}
+const selectors = {
+  key: { code: 1, fields: { key: field.bytes } },
+  prefix: { code: 2, fields: { prefix: field.bytes } },
+};
+const selector = union<KeySelector>("filter", selectors, "malformed");
+const anyOf = { code: 3, fields: { selectors: list(selector) } };
 
-/** Encodes an answer for `decodeAnswer`. */
-export function encodeAnswer(answer: WatchAnswer): Uint8Array {
-  return encodeWith((writer) => {
-    writer.u8(version);
-    writer.u8(code.answer[answer.type]);
-    if (answer.type === "changes") {
-      writePosition(writer, answer.chunk.position);
-      writeList(writer, answer.chunk.changes, writeChange);
-      if (answer.moves !== undefined) {
-        writeList(writer, answer.moves, writeMove);
+const poll = struct<Omit<WatchPoll, "lastMove">>({
+  after: field.optional(position),
+  filter: union<WatchFilter>("filter", { ...selectors, any_of: anyOf }, "malformed"),
+  wantPrevious: bool,
+  bytesMax: uint,
+  waitMs: uint,
+});
+
+const change = struct<LoggedChange>({
+  index: uint,
+  ordinal: uint,
+  isLast: bool,
+  event: new Field(writeEvent, readEvent),
+});
+
+const move = struct<WatchedMove>({
+  id: uint,
+  from: shardIdField,
+  to: shardIdField,
+  released: uint,
+  index: uint,
+  isWatched: bool,
+  ownedBefore: bool,
+  ownedAfter: bool,
+});
+
+const changes = struct<{ type: "changes"; chunk: ChangeChunk }>({
+  type: field.implied("changes"),
+  chunk: struct<ChangeChunk>({ position, changes: list(change) }),
+});
+
+const answer = union<WatchAnswer>(
+  "answer",
+  {
+    changes: { code: 1, fields: withTrailing(changes, "moves", list(move)) },
+    gone: { code: 2, fields: {} },
+  },
+  "malformed",
+);
+
+/** Decoding throws a CodecError if the bytes are malformed. */
+export const { encode: encodePoll, decode: decodePoll } = formOf<WatchPoll>(
+  field.versioned("a watch poll", version, withTrailing(poll, "lastMove", uint)),
+);
+
+/** Decoding throws a CodecError if the bytes are malformed. */
+export const { encode: encodeAnswer, decode: decodeAnswer } = formOf(
+  field.versioned("an answer to a watch poll", version, answer),
+);
+
+/** Appends an optional property, which takes no bytes if it is absent. It must end the message. */
+function withTrailing<Head, Name extends string, Tail>(
+  head: Field<Head>,
+  name: Name,
+  tail: Field<Tail>,
+): Field<Head & Partial<Record<Name, Tail>>> {
+  return new Field<Head & Partial<Record<Name, Tail>>>(
+    (writer, value) => {
+      head.write(writer, value);
+      if (value[name] !== undefined) {
+        tail.write(writer, value[name]);
       }
-    }
-  }, undefined);
-}
-
-/** Decodes an answer. Throws a CodecError if the bytes are malformed. */
-export function decodeAnswer(bytes: Uint8Array): WatchAnswer {
-  return decodeWith((reader) => {
-    expectVersion(reader, version, "an answer to a watch poll");
-    const type = reader.u8();
-    switch (type) {
-      case code.answer.changes: {
-        const position = readPosition(reader);
-        const chunk = { position, changes: readList(reader, readChange) };
-        const rest = reader.remaining > 0 && { moves: readList(reader, readMove) };
-        return { type: "changes", chunk, ...rest };
-      }
-      case code.answer.gone:
-        return { type: "gone" };
-      default:
-        throw new CodecError("malformed", `unknown answer ${type}`);
-    }
-  }, bytes);
-}
-
-const optionalPosition = optional(new Field(writePosition, readPosition));
-
-function writePosition(writer: ByteWriter, { index, events }: WatchPosition): void {
-  writer.varuint(index);
-  writer.varuint(events);
-}
-
-function readPosition(reader: ByteReader): WatchPosition {
-  return { index: reader.varuint(), events: reader.varuint() };
-}
-
-function writeFilter(writer: ByteWriter, filter: WatchFilter): void {
-  writer.u8(code.filter[filter.type]);
-  if (filter.type === "any_of") {
-    writeList(writer, filter.selectors, writeFilter);
-  } else {
-    writer.bytes(nameOf(filter));
-  }
-}
-
-function readFilter(reader: ByteReader): WatchFilter {
-  const type = reader.u8();
-  return type === code.filter.any_of
-    ? { type: "any_of", selectors: readList(reader, readSelector) }
-    : selectorOf(type, reader);
-}
-
-function readSelector(reader: ByteReader): KeySelector {
-  return selectorOf(reader.u8(), reader);
-}
-
-function selectorOf(type: number, reader: ByteReader): KeySelector {
-  switch (type) {
-    case code.filter.key:
-      return { type: "key", key: reader.bytes() };
-    case code.filter.prefix:
-      return { type: "prefix", prefix: reader.bytes() };
-    default:
-      throw new CodecError("malformed", `unknown filter ${type}`);
-  }
-}
-
-function writeMove(writer: ByteWriter, move: WatchedMove): void {
-  [move.id, move.from, move.to, move.released, move.index].forEach((n) => writer.varuint(n));
-  [move.isWatched, move.ownedBefore, move.ownedAfter].forEach((flag) => writer.bool(flag));
-}
-
-function readMove(reader: ByteReader): WatchedMove {
-  return {
-    id: reader.varuint(),
-    from: readShard(reader),
-    to: readShard(reader),
-    released: reader.varuint(),
-    index: reader.varuint(),
-    isWatched: reader.bool(),
-    ownedBefore: reader.bool(),
-    ownedAfter: reader.bool(),
-  };
-}
-
-function readShard(reader: ByteReader): ShardId {
-  const id = reader.varuint();
-  if (id >= 2 ** 31) {
-    throw new CodecError("malformed", `${id} is not the id of a shard`);
-  }
-  return ShardId(id);
-}
-
-function writeChange(writer: ByteWriter, { index, ordinal, isLast, event }: LoggedChange): void {
-  writer.varuint(index);
-  writer.varuint(ordinal);
-  writer.bool(isLast);
-  writeEvent(writer, event);
-}
-
-function readChange(reader: ByteReader): LoggedChange {
-  return {
-    index: reader.varuint(),
-    ordinal: reader.varuint(),
-    isLast: reader.bool(),
-    event: readEvent(reader),
-  };
+    },
+    (reader) =>
+      ({
+        ...head.read(reader),
+        ...(reader.remaining > 0 && { [name]: tail.read(reader) }),
+      }) as Head & Partial<Record<Name, Tail>>,
+  );
 }

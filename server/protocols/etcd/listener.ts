@@ -116,9 +116,10 @@ export class EtcdListener {
     this.#port = port;
     this.#entrance = new ConnectionMemory(parts.pendingCalls.waiting);
     this.#pace = new CallPace(schedulerOf(parts.budget));
-    this.#handshakes = new Handshakes(parts.certificate, () =>
-      this.#connections.forEach((each) => each.certificate && retire(each, distrusted)),
-    );
+    this.#handshakes = new Handshakes(parts.certificate, () => {
+      const certified = [...this.#connections.values()].filter((each) => each.certificate);
+      certified.forEach((each) => retire(each, distrusted));
+    });
     this.#dispatcher = new Dispatcher(parts, namespace, () => this.address, this.#closing.signal);
     const options = { noDelay: true, keepAlive: true, keepAliveInitialDelay: 30_000 };
     this.#server = createServer({ ...options, pauseOnConnect: true }, (socket) =>

@@ -16,6 +16,7 @@ import {
 import type { NodeId } from "../../../cluster/types.ts";
 import type { BackupStatus } from "../../base/api/backups.ts";
 import { jsonCluster, jsonLoads } from "../../base/api/cluster-json.ts";
+import { shape } from "../../base/api/json-shape.ts";
 import type { ClusterService } from "../../base/api/service.ts";
 import type { LoadByNode } from "../../routing/node-loads.ts";
 import type { Timers } from "../../base/runtime/timers.ts";
@@ -155,58 +156,34 @@ function measuredFacts(from: Instruments): Omit<NodeFacts, "incompleteShards" | 
   };
 }
 
+const { number, string, optional, nullish, list, object } = shape;
+
+const hasReportShape = object({
+  view: object({}),
+  facts: object({
+    release: string,
+    certificateMs: nullish(number),
+    damagedReplicas: number,
+    damagedFiles: number,
+    digestMismatches: number,
+    wrongReplicas: nullish(list(object({ shard: number, difference: string }))),
+    haltedReplicas: nullish(
+      list(object({ shard: number, index: number, command: string, error: string })),
+    ),
+    lostAuditLines: nullish(number),
+    slowSyncMs: nullish(number),
+    limitedUsers: nullish(list(string)),
+    incompleteShards: list(number),
+    newProcesses: nullish(list(string)),
+    splitFrom: list(string),
+    issuers: nullish(list(object({ name: string, terms: string, failure: string }))),
+    exposedKey: optional(object({ key: string, role: string, prefix: string })),
+  }),
+});
+
 /** Returns whether another node has sent a report of the right form. */
 export function isReport(value: unknown): value is Report {
-  if (!isRecord(value) || !isRecord(value["view"]) || !isRecord(value["facts"])) {
-    return false;
-  }
-  const { release, certificateMs, incompleteShards, splitFrom, ...rest } = value["facts"];
-  const counts = [rest["damagedReplicas"], rest["damagedFiles"], rest["digestMismatches"]];
-  return (
-    typeof release === "string" &&
-    isListOf("number", [certificateMs ?? 0, rest["lostAuditLines"] ?? 0, ...counts]) &&
-    typeof (rest["slowSyncMs"] ?? 0) === "number" &&
-    isListOf("number", incompleteShards) &&
-    isListOf("string", rest["newProcesses"] ?? []) &&
-    isListOf("string", rest["limitedUsers"] ?? []) &&
-    areIssuers(rest["issuers"] ?? []) &&
-    (rest["exposedKey"] === undefined || isExposedKey(rest["exposedKey"])) &&
-    areWrongReplicas(rest["wrongReplicas"] ?? []) &&
-    areHaltedReplicas(rest["haltedReplicas"] ?? []) &&
-    isListOf("string", splitFrom)
-  );
-}
-
-function areIssuers(value: unknown): boolean {
-  const isIssuer = (it: unknown): boolean =>
-    isRecord(it) && isListOf("string", [it["name"], it["terms"], it["failure"]]);
-  return Array.isArray(value) && value.every(isIssuer);
-}
-
-function isExposedKey(it: unknown): boolean {
-  return isRecord(it) && isListOf("string", [it["key"], it["role"], it["prefix"]]);
-}
-
-function areWrongReplicas(value: unknown): boolean {
-  const isReplica = (it: unknown): boolean =>
-    isRecord(it) && typeof it["shard"] === "number" && typeof it["difference"] === "string";
-  return Array.isArray(value) && value.every(isReplica);
-}
-
-function areHaltedReplicas(value: unknown): boolean {
-  const isReplica = (it: unknown): boolean =>
-    isRecord(it) &&
-    isListOf("number", [it["shard"], it["index"]]) &&
-    isListOf("string", [it["command"], it["error"]]);
-  return Array.isArray(value) && value.every(isReplica);
-}
-
-function isListOf(type: "number" | "string", value: unknown): boolean {
-  return Array.isArray(value) && value.every((each) => typeof each === type);
-}
-
-function isRecord(value: unknown): value is Readonly<Record<string, unknown>> {
-  return typeof value === "object" && value !== null;
+  return hasReportShape(value);
 }
 
 /** All that is known of a node that sends its load without a report. */

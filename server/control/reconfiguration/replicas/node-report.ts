@@ -4,15 +4,11 @@ import type { Replica } from "../../../../cluster/multiraft/replica/replica.ts";
 import type { LogOutline } from "../../../../cluster/multiraft/interfaces/term-history.ts";
 import type { ClusterMap } from "../../../../cluster/sharding/cluster-map.ts";
 import { LogIndex, type NodeId, type ShardId } from "../../../../cluster/types.ts";
-import {
-  type ByteReader,
-  type ByteWriter,
-  readList,
-} from "../../../../storage/codec/wire-codec.ts";
-import { decodeWith, encodeWith, writeList } from "../../../../storage/codec/wire-codec.ts";
+import { bool, checked, Field, list, struct, uint } from "../../../../storage/codec/fields.ts";
 import { nodeIdField, shardIdField } from "../../../../storage/commands/reconfiguration-codec.ts";
 import { outlineField } from "../../../../storage/commands/outline-codec.ts";
 import { KvStateMachine } from "../../../../storage/machine/kv-state-machine.ts";
+import { formOf } from "../../../routing/peer-calls.ts";
 
 /** Actual members of a Raft group, reported by its leader. */
 export interface GroupReport {
@@ -111,72 +107,51 @@ function neededShards(replicas: readonly Replica[], map: ClusterMap | null): rea
   return retired.map(({ id }) => id).filter((id) => needed.has(id));
 }
 
-/** Encodes a report, to be sent to the mover. */
-export function encodeNodeReport(report: NodeReport): Uint8Array {
-  return encodeWith(writeReport, report);
-}
+const nodeIds = list(nodeIdField);
+const shardIds = list(shardIdField);
+const copyList = list(struct<CopyReport>({ shard: shardIdField, to: nodeIdField }));
+const outlineList = list(outlineField);
 
-/** Decodes a report. Throws CodecError if `bytes` are not a report. */
-export function decodeNodeReport(bytes: Uint8Array): NodeReport {
-  return decodeWith(readReport, bytes);
-}
+const group = struct<GroupReport>({
+  shard: shardIdField,
+  term: uint,
+  commitIndex: checked(uint, LogIndex),
+  cost: uint,
+  isJoint: bool,
+  voters: nodeIds,
+  learners: nodeIds,
+  alive: nodeIds,
+  following: nodeIds,
+});
 
-function writeReport(writer: ByteWriter, report: NodeReport): void {
-  const { epoch, held, led, copies, needed, outlines } = report;
-  writer.varuint(epoch);
-  writeList(writer, held, (to, shard) => to.varuint(shard));
-  writeList(writer, led, (to, group) => {
-    to.varuint(group.shard);
-    to.varuint(group.term);
-    to.varuint(group.commitIndex);
-    to.varuint(group.cost);
-    to.bool(group.isJoint);
-    for (const ids of [group.voters, group.learners, group.alive, group.following]) {
-      writeList(to, ids, (into, id) => into.string(id));
+const head = struct<Pick<NodeReport, "epoch" | "held" | "led">>({
+  epoch: uint,
+  held: shardIds,
+  led: list(group),
+});
+
+const reportField = new Field<NodeReport>(
+  (writer, report) => {
+    const { copies, needed, outlines } = report;
+    head.write(writer, report);
+    // Older releases refuse a report with these lists, even if they are empty.
+    if (copies.length + needed.length > 0 || outlines !== undefined) {
+      copyList.write(writer, copies);
     }
-  });
-  // Older releases refuse a report with these lists, even if they are empty.
-  if (copies.length + needed.length > 0 || outlines !== undefined) {
-    writeList(writer, copies, (into, { shard, to }) => {
-      into.varuint(shard);
-      into.string(to);
-    });
-  }
-  if (needed.length > 0 || outlines !== undefined) {
-    writeList(writer, needed, shardIdField.write);
-  }
-  if (outlines !== undefined) {
-    writeList(writer, outlines, outlineField.write);
-  }
-}
+    if (needed.length > 0 || outlines !== undefined) {
+      shardIds.write(writer, needed);
+    }
+    if (outlines !== undefined) {
+      outlineList.write(writer, outlines);
+    }
+  },
+  (reader) => ({
+    ...head.read(reader),
+    copies: reader.remaining === 0 ? [] : copyList.read(reader),
+    needed: reader.remaining === 0 ? [] : shardIds.read(reader),
+    ...(reader.remaining > 0 && { outlines: outlineList.read(reader) }),
+  }),
+);
 
-function readReport(reader: ByteReader): NodeReport {
-  return {
-    epoch: reader.varuint(),
-    held: readList(reader, shardIdField.read),
-    led: readList(reader, (from) => {
-      return {
-        shard: shardIdField.read(from),
-        term: from.varuint(),
-        commitIndex: LogIndex(from.varuint()),
-        cost: from.varuint(),
-        isJoint: from.bool(),
-        voters: readIds(from),
-        learners: readIds(from),
-        alive: readIds(from),
-        following: readIds(from),
-      };
-    }),
-    copies: reader.remaining === 0 ? [] : readList(reader, readCopy),
-    needed: reader.remaining === 0 ? [] : readList(reader, shardIdField.read),
-    ...(reader.remaining > 0 && { outlines: readList(reader, outlineField.read) }),
-  };
-}
-
-function readCopy(reader: ByteReader): CopyReport {
-  return { shard: shardIdField.read(reader), to: nodeIdField.read(reader) };
-}
-
-function readIds(reader: ByteReader): readonly NodeId[] {
-  return readList(reader, nodeIdField.read);
-}
+/** Decoding throws a CodecError if the bytes are not a report. */
+export const { encode: encodeNodeReport, decode: decodeNodeReport } = formOf(reportField);
