@@ -141,10 +141,7 @@ export class NodeProcess {
     return node;
   }
 
-  /**
-   * Resolves when the cluster does not need this node any more, because it was removed. The caller
-   * must then stop it.
-   */
+  /** Resolves when the cluster has removed this node. The caller must then stop it. */
   get removed(): Promise<void> {
     return this.#removed.promise;
   }

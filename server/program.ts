@@ -45,9 +45,7 @@ let onSignal: (signal: string) => void = () => exitProcess(0);
 process.on("SIGTERM", (signal) => onSignal(signal));
 process.on("SIGINT", (signal) => onSignal(signal));
 
-/**
- * If the node has not stopped this long after `shutdownTimeoutMs`, the process exits with an error.
- */
+/** The process exits with an error if it still runs this long after `shutdownTimeoutMs`. */
 const stopGraceMs = 5000;
 const version = packageVersion();
 /** The environment without the variables that the settings file adds to it. */
@@ -224,7 +222,7 @@ class Program {
       outputs: this.#outputs,
       logsRequests: () => this.#settings.logRequests,
       newProcesses: () =>
-        this.#supervision?.newcomerIds(this.#supervision.place.firstId ?? config.nodeId) ?? [],
+        this.#supervision?.joiningIds(this.#supervision.place.firstId ?? config.nodeId) ?? [],
       onControls: (controls) => (this.#node = controls),
       onFatal: (error) => {
         if ("syscall" in error && error.syscall === "listen") {

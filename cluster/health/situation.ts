@@ -24,10 +24,7 @@ export interface Situation extends HealthEvidence {
   readonly short: readonly ShardState[];
   /** Returns the number of voters that a shard should have. */
   readonly wanted: (shard: ShardState) => number;
-  /**
-   * Nodes that are not up, although no reconfiguration has stopped them and they do not wait for
-   * data.
-   */
+  /** Nodes that are not up, although no removal has stopped them and they wait for no data. */
   readonly away: readonly ReportedNode[];
   /** Nodes with a nearly full disk. */
   readonly low: readonly ReportedNode[];

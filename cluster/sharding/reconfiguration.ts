@@ -31,7 +31,7 @@ export interface ReplicaMove {
  */
 export type MoveState = "planned" | "moving" | "done" | "dropped";
 
-/** A move as a part of a reconfiguration. */
+/** A planned move with its state. */
 export interface TrackedMove extends ReplicaMove {
   readonly state: MoveState;
   /**
@@ -166,20 +166,13 @@ export function isRingChange(reconfiguration: Reconfiguration): reconfiguration 
   return reconfiguration.ring !== undefined;
 }
 
-/**
- * Returns a reconfiguration as it ends at once. Only the alignment after a recovery can end its arc
- * move.
- */
-export function cutOff(reconfiguration: RingChange): RingChange {
+/** Cancels a change at once. Only the alignment after a recovery can then end its arc move. */
+export function cutOff(change: RingChange): RingChange {
   const dropped = <T extends Pick<TrackedMove, "state">>(it: T): T =>
     isOpen(it) ? { ...it, state: "dropped" } : it;
-  const moves = reconfiguration.moves.map((it) => ({ ...dropped(it), waiting: null }));
-  const ring = {
-    ...reconfiguration.ring,
-    transfers: reconfiguration.ring.transfers.map(dropped),
-    attempt: null,
-  };
-  return { ...reconfiguration, state: "cancelled", waiting: null, moves, ring };
+  const moves = change.moves.map((it) => ({ ...dropped(it), waiting: null }));
+  const ring = { ...change.ring, transfers: change.ring.transfers.map(dropped), attempt: null };
+  return { ...change, state: "cancelled", waiting: null, moves, ring };
 }
 
 /** Returns the last active reconfiguration of the ring whose id is below `id`. */
@@ -213,6 +206,11 @@ export function progressOf({ transfers, attempt, keys, bytes }: RingWork) {
     keys: keys + (attempt?.keys ?? 0),
     bytes: bytes + (attempt?.bytes ?? 0),
   };
+}
+
+/** Returns the id of the next reconfiguration. */
+export function nextId(reconfigurations: readonly Reconfiguration[]): number {
+  return (reconfigurations.at(-1)?.id ?? 0) + 1;
 }
 
 /** Returns the first state of a reconfiguration, to be stored in the meta shard. */

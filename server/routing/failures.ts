@@ -10,10 +10,7 @@ import { writeRefused } from "./damage.ts";
 
 const retryAfterMs = 1000;
 
-/**
- * Returns the error for a request that was not applied because it found no leader before its
- * deadline.
- */
+/** Returns the error for a request that was not applied, because it found no leader in time. */
 export function noLeader(shard: ShardId, leader: NodeId | null): ServiceError {
   return new ServiceError(
     "no_leader",
@@ -22,13 +19,10 @@ export function noLeader(shard: ShardId, leader: NodeId | null): ServiceError {
   );
 }
 
-/**
- * Returns the error for a request that was not applied because the shard has lost the majority of
- * its voters.
- */
+/** Returns the error for a request that was not applied, because its shard has no majority. */
 function noMajority(shard: ShardId, majorities: Majorities): ServiceError {
   const missing = majorities.missing(shard);
-  const empty = majorities.empty(shard);
+  const empty = majorities.emptyVoters(shard);
   const extra = { missing_voters: missing, ...(empty.length > 0 && { empty_voters: empty }) };
   const old = majorities.oldCopies(shard);
   if (old.length > 0 && !majorities.isGone(shard)) {
@@ -59,10 +53,7 @@ export function lossOf(shard: ShardId, majorities: Majorities): ServiceError | n
   return new ServiceError("no_leader", detail, { shard, retryAfterMs, extra: { is_halted: true } });
 }
 
-/**
- * Returns the error for a request that was not applied because all members of its shard are
- * stopping, including this node.
- */
+/** Returns the error for a request that was not applied, because all replicas are stopping. */
 export function shuttingDown(shard: ShardId): ServiceError {
   return new ServiceError(
     "shutting_down",
@@ -80,10 +71,7 @@ export function readNotConfirmed(shard: ShardId): ServiceError {
   );
 }
 
-/**
- * Returns the error for a command that was refused because the disks of most voters are nearly
- * full.
- */
+/** Returns the error for a command that was refused, because most voters' disks are nearly full. */
 export function diskFull(shard: ShardId): ServiceError {
   return new ServiceError(
     "disk_full",

@@ -51,9 +51,7 @@ export class Forwarder {
   #lastId: number;
 
   /**
-   * Creates a forwarder.
-   *
-   * @param limit ends reads and writes after their time limit, or earlier when they are hopeless
+   * @param limit ends reads and writes at their timeout, or when their shard loses its majority
    * @param idsAfter the first request id is the next number after this one, see `idsOfStart`
    */
   constructor(
@@ -148,9 +146,9 @@ export class Forwarder {
 }
 
 /**
- * Returns whether a request is in vain when its shard loses its leader or its majority. Any replica
- * can answer the poll of a watch or a read of its feed, and a former leader can still send its part
- * of a backup. A recovery expects the loss.
+ * Returns whether a request cannot succeed once its shard has lost its leader or its majority. Any
+ * replica can answer the poll of a watch or a read of its feed, and a former leader can still send
+ * its part of a backup. A recovery expects the loss.
  */
 function needsLeader(kind: ForwardRequest["kind"]): boolean {
   return kind !== "watch" && kind !== "feed" && kind !== "backup" && kind !== "recover";

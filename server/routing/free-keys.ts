@@ -17,7 +17,7 @@ import type { LocalReads } from "./local-reads.ts";
 export interface FreeKeysOptions {
   /** Returns whether the replica on this node leads the shard. */
   readonly leads: (shard: ShardId) => boolean;
-  readonly localReads: Pick<LocalReads, "confirm" | "outwait" | "hasOtherVoters">;
+  readonly localReads: Pick<LocalReads, "confirm" | "awaitTransactions" | "hasOtherVoters">;
   readonly machine: (shard: ShardId) => KvStateMachine | null;
   readonly clock: () => number;
 }
@@ -88,8 +88,8 @@ export class FreeKeys {
   /**
    * Resolves to the first keys with this prefix that are neither locked nor chosen for another
    * taker. The choice takes into account all writes that were acknowledged before the call, except
-   * as `#mayHurry` says. It is encoded for `decodeChoice`. Resolves to null if this node does not
-   * lead the shard. Throws if the shard is closed.
+   * as `#maySkipQuorum` says. It is encoded for `decodeChoice`. Resolves to null if this node does
+   * not lead the shard. Throws if the shard is closed.
    */
   async choose(
     shard: ShardId,
@@ -130,7 +130,7 @@ export class FreeKeys {
         const lastMove = this.#options.machine(shard)?.ownership.lastMove ?? 0;
         const search = (isConfirmed: boolean) =>
           this.#search(shard, prefix, served, { deadlineMs, lastMove, isConfirmed });
-        const quick = this.#mayHurry(prefix, served) ? await search(false) : null;
+        const quick = this.#maySkipQuorum(prefix, served) ? await search(false) : null;
         const found = quick ?? (await search(true));
         served.forEach(({ choose }, at) =>
           choose(
@@ -148,7 +148,7 @@ export class FreeKeys {
    * Returns whether to search before a quorum confirms that this node leads. A queue without a tag
    * has no common order, so only the answer that it is empty must be current.
    */
-  #mayHurry(prefix: Uint8Array, takers: readonly Taker[]): boolean {
+  #maySkipQuorum(prefix: Uint8Array, takers: readonly Taker[]): boolean {
     this.#forgetOld();
     const isBusy = this.#reserved.size > 0 && takers.every(({ count }) => count > 1);
     return isBusy && tagOf(prefix) === null;
@@ -173,7 +173,7 @@ export class FreeKeys {
       const isFree = (name: string): boolean => !from?.lockHolder(Buffer.from(name, "latin1"));
       const writers = from?.ledger.locks.writersIn(prefix, endOfPrefix(prefix), isFree) ?? [];
       if (isCurrent && from !== null && writers.length > 0) {
-        isCurrent = await localReads.outwait(from, writers, deadlineMs);
+        isCurrent = await localReads.awaitTransactions(from, writers, deadlineMs);
       }
       if (!isCurrent || from === null || !this.#options.leads(shard)) {
         return null;

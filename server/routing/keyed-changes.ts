@@ -82,7 +82,7 @@ export class KeyedMetaChange implements KeyedChange {
   }
 }
 
-/** Throws an error again. A question changes nothing, even if it has had no answer. */
+/** Rethrows the error of a mere look-up, which changes nothing even if it got no answer. */
 function asQuestion(cause: unknown): never {
   if (cause instanceof ServiceError && cause.code === "outcome_unknown") {
     const detail = "shard 0 has not answered in time; nothing was done";

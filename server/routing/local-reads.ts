@@ -48,10 +48,7 @@ export interface LocalRead {
   readonly stalenessMs: number;
 }
 
-/**
- * The deadline and the abort signal of a read, and the function that reserves memory for its
- * answer.
- */
+/** The deadline and abort signal of a read, and the function that reserves its answer's memory. */
 export type ReadContext = Pick<RequestContext, "deadlineMs" | "signal" | "hold">;
 
 /**
@@ -64,17 +61,14 @@ const scansMax = 8;
 const longScanKeys = 32;
 /** Number of keys that earn the longest rest after the start of a scan, one millisecond. */
 const restKeys = 200;
-/**
- * Size up to which an answer needs no memory reservation of its own. The reservation that every
- * request makes covers it.
- */
+/** An answer up to this size is covered by the memory that every request reserves. */
 const freeBytes = 16 * 1024;
 
-/** Age of a state from which a replica trails. A dead leader is noticed earlier. */
+/** A replica whose state is older than this counts as lagging. A dead leader is noticed earlier. */
 export const trailingMs = 2000;
 
-/** Longest pause between two looks at a locked key. */
-const lookMsMax = 100;
+/** Longest pause between two checks of a locked key. */
+const recheckMsMax = 100;
 
 /** Serves reads from the replicas on this node, at every level of consistency. */
 export class LocalReads {
@@ -191,7 +185,7 @@ export class LocalReads {
     }
     const writers = machine.writersOf(query);
     const mustWait = writers.length > 0 && consistency.type !== "stale";
-    if (mustWait && !(await this.outwait(machine, writers, context.deadlineMs))) {
+    if (mustWait && !(await this.awaitTransactions(machine, writers, context.deadlineMs))) {
       return null;
     }
     const stalenessMs = consistency.type === "stale" ? this.#options.stalenessMs(replica) : 0;
@@ -222,14 +216,14 @@ export class LocalReads {
    * that are prepared later are newer than the read. Resolves like `confirm`. Throws
    * `key_locked` if they do not end in time.
    */
-  async outwait(
+  async awaitTransactions(
     { shard, ledger }: KvStateMachine,
     parts: readonly PreparedPart[],
     deadlineMs: number,
   ): Promise<boolean> {
     const { majorities, clock, timers } = this.#options;
     const endMs = clock() + lockWaitMs(deadlineMs - clock());
-    for (let pauseMs = 1; ; pauseMs = Math.min(lookMsMax, 2 * pauseMs)) {
+    for (let pauseMs = 1; ; pauseMs = Math.min(recheckMsMax, 2 * pauseMs)) {
       const home = parts.find(({ attempt }) => ledger.parts.has(attempt.id))?.attempt.home;
       if (home === undefined) {
         return true;
@@ -256,7 +250,7 @@ export class LocalReads {
   ): QueryResult | Promise<QueryResult> {
     if (query.type !== "scan" && query.type !== "locks") {
       const bytes = machine.answerBytesOf(query);
-      pay(context, bytes);
+      reserveAnswer(context, bytes);
       // A quorum confirms many reads together. `runWork` runs the large ones one after the other,
       // so that they do not block the event loop.
       return runWork(bytes, () => machine.query(query));
@@ -276,7 +270,7 @@ export class LocalReads {
       this.#foundKeys = result.type === "scan" ? result.items.length : 0;
       // Finish large scans one at a time, so that other requests can run between them.
       const bytes = bytesOfList(result);
-      await runWork(bytes, () => pay(context, bytes));
+      await runWork(bytes, () => reserveAnswer(context, bytes));
       return result;
     });
   }
@@ -350,8 +344,8 @@ export class LocalReads {
   }
 }
 
-/** Reserves memory for an answer. Throws when a limit of the node or of the client is reached. */
-function pay({ hold }: ReadContext, bytes: number): void {
+/** Reserves memory for an answer. Throws at a limit of the node or of the client. */
+function reserveAnswer({ hold }: ReadContext, bytes: number): void {
   const refusal = bytes > freeBytes ? hold(bytes) : null;
   if (refusal !== null) {
     throw refusal;

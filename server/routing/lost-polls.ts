@@ -9,7 +9,7 @@ import { formOf } from "./peer-calls.ts";
 export interface LostPollDetectorOptions {
   readonly forwarder: Pick<Forwarder, "call" | "waiting" | "giveUp">;
   readonly isReachable: (peer: NodeId) => boolean;
-  /** Time for which a peer may answer no roll call. */
+  /** A peer that answers no roll call for this time counts as unresponsive. */
   readonly patienceMs: number;
   readonly tickMs: number;
 }
@@ -18,8 +18,8 @@ export interface LostPollDetectorOptions {
 const roundsMax = 4;
 const gapsForm = formOf(list(uint));
 /**
- * A roll call is a poll of the meta shard, which has no keys to watch. Release 0.4.0 refuses it,
- * which still shows that requests arrive.
+ * A roll call asks a peer which of this node's polls it holds. It is sent as a poll of the meta
+ * shard, which has no keys to watch. Release 0.4.0 refuses it, which still shows that it arrived.
  */
 const rollCall = {
   ...({ kind: "watch", shard: metaShard, epoch: 0 } as const),
@@ -43,9 +43,9 @@ function decodeRoll(bytes: Uint8Array): ReadonlySet<number> {
 }
 
 /**
- * Tells a long poll that waits from one that was lost, or whose answer was. In each round, this
- * node asks the peers that it polls which of its polls they hold, and gives up the others. That is
- * one request for each peer, however many polls wait.
+ * Detects long polls whose request or answer was lost. In each round, this node asks the peers that
+ * it polls which of its polls they hold, and gives up the others. That is one request for each
+ * peer, however many polls wait.
  */
 export class LostPollDetector {
   readonly #options: LostPollDetectorOptions;
@@ -58,7 +58,7 @@ export class LostPollDetector {
   }
 
   /** Returns whether a peer has stopped answering, although its own messages may still arrive. */
-  isDeaf(peer: NodeId): boolean {
+  isUnresponsive(peer: NodeId): boolean {
     return (this.#unanswered.get(peer) ?? 0) >= roundsMax;
   }
 
@@ -79,7 +79,7 @@ export class LostPollDetector {
         continue;
       }
       this.#unanswered.set(peer, (this.#unanswered.get(peer) ?? 0) + 1);
-      if (this.isDeaf(peer)) {
+      if (this.isUnresponsive(peer)) {
         forwarder.giveUp(ids);
       }
       void this.#call(peer, ids);

@@ -10,18 +10,13 @@ export interface MajoritiesOptions {
   readonly isReachable: (peer: NodeId) => boolean;
   /** Returns why a shard has halted, or null. */
   readonly haltOf: (shard: ShardId) => Halt | null;
-  /**
-   * Returns whether the disks of these voters are so full that no majority could store more data.
-   */
+  /** Returns whether too many of these voters have full disks for a majority to store data. */
   readonly isDiskLow: (voters: readonly NodeId[]) => boolean;
   readonly clock: () => number;
   readonly timers: Timers;
 }
 
-/**
- * Time without contact after which a node counts as missing. It is so long that short pauses cause
- * no errors.
- */
+/** Time without contact after which a node counts as missing. Short pauses stay below it. */
 const absentMs = 500;
 /** Additional time for the first contact with a node, which may still be starting. */
 const firstContactMs = 5000;
@@ -30,7 +25,7 @@ const longPauseMs = 5000;
 /** Time after such a pause in which no further node counts as missing. */
 const reconnectMs = 5000;
 /** Interval at which the waits of requests are checked. A wait can last that much too long. */
-const lookMs = 25;
+const checkIntervalMs = 25;
 /**
  * Minimum time to wait for an answer from a shard that has lost its majority. A node that answers
  * within this time says that nothing was done. After it, the outcome is unknown.
@@ -53,9 +48,9 @@ interface Wait {
  * can see. Requests to such a shard fail at once instead of waiting for an answer that cannot come.
  */
 export class Majorities {
-  /** Returns the voters of a leaderless shard that run without their data. The member sets it. */
+  /** Returns the voters of a leaderless shard that lack their data. Set by node/membership. */
   emptyVoters: (shard: ShardId) => readonly NodeId[] = () => none;
-  /** Returns whether a node waits with an old copy of its directory. The member sets it. */
+  /** Returns whether a node waits with an old copy of its directory. Set by node/membership. */
   isOldCopy: (id: NodeId) => boolean = () => false;
   readonly #options: MajoritiesOptions;
   #voters: ReadonlyMap<ShardId, readonly NodeId[]> = new Map();
@@ -114,23 +109,17 @@ export class Majorities {
    * Returns an empty list if a majority can be reached. A voter without its data is missing, too.
    */
   missing(shard: ShardId): readonly NodeId[] {
-    const empty = this.empty(shard);
+    const empty = this.emptyVoters(shard);
     if (this.#missing.size === 0 && empty.length === 0) {
       return none;
     }
-    // While replicas move, the cluster map contains the planned voters, which might not be voters
-    // yet.
+    // The map may name planned voters that cannot vote yet, so prefer the actual group.
     const group = this.#options.groupOf(shard);
     return group === null
       ? this.#missingOf(this.#voters.get(shard) ?? none, empty)
       : [group.voters, group.votersOutgoing]
           .map((voters) => this.#missingOf(voters, empty))
           .reduce((found, next) => (found.length > 0 ? found : next));
-  }
-
-  /** Returns the voters of a shard without a leader that run without their data. */
-  empty(shard: ShardId): readonly NodeId[] {
-    return this.emptyVoters(shard);
   }
 
   /** Returns the voters of a shard that wait with old copies of their data directories. */
@@ -140,14 +129,11 @@ export class Majorities {
 
   /** Whether so many voters run without their data that the return of others cannot help. */
   isGone(shard: ShardId): boolean {
-    const { length } = this.empty(shard);
+    const { length } = this.emptyVoters(shard);
     return length > 0 && length * 2 >= (this.#voters.get(shard) ?? none).length;
   }
 
-  /**
-   * Returns the missing voters if the remaining voters are too few for a majority. Otherwise
-   * returns an empty list.
-   */
+  /** Returns the missing voters if the others are too few for a majority, or else none. */
   #missingOf(voters: readonly NodeId[], empty: readonly NodeId[]): readonly NodeId[] {
     const { nodeId, isReachable } = this.#options;
     // A node may have returned since the last tick.
@@ -201,7 +187,7 @@ export class Majorities {
   };
 
   #planLook(): void {
-    this.#options.timers.after(lookMs, () => {
+    this.#options.timers.after(checkIntervalMs, () => {
       const nowMs = this.#options.clock();
       const waits = this.#waits.filter(({ giveUp }) => giveUp !== null);
       const isOver = ({ shard, startedMs, endMs }: Wait): boolean =>

@@ -36,7 +36,7 @@ import {
   isReplaced,
 } from "../../storage/commands/closure.ts";
 
-/** The ways to the meta shard. */
+/** The dependencies of `MetaShard`. */
 export interface MetaShardOptions {
   readonly replicas: {
     readonly multiRaft: MultiRaft;
@@ -105,7 +105,7 @@ export class MetaShard {
   /** Returns whether this node knows that another cluster takes over, or has done so. */
   readonly isClosed = (): boolean => isClosedForWrites(this.closure);
 
-  /** Returns the gate that a shard may still lack, if a promotion has replaced this cluster. */
+  /** Returns the gate that closes shards for writes, if a promotion has replaced this cluster. */
   readonly owedGate = (): GateCommand | null =>
     this.closure !== null && isReplaced(this) ? gateOf(this.closure) : null;
 

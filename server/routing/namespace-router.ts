@@ -15,7 +15,7 @@ export interface NamespaceRouterOptions {
   readonly retries: RetryLoop;
 }
 
-/** A command whose form routing does not know. */
+/** An encoded command, which routing passes on without reading it. */
 export interface OpaqueWrite<Command, T> {
   readonly command: Command;
   /** Returns the context with the client's present rights. Throws if they do not suffice. */
@@ -25,7 +25,7 @@ export interface OpaqueWrite<Command, T> {
   readonly decode: (result: AppliedResult) => T | null;
 }
 
-/** A query whose form routing does not know. */
+/** An encoded query, which routing passes on without reading it. */
 export interface OpaqueRead<T> {
   /** Resolves to null if the replica on this node cannot answer. */
   readonly here: () => Promise<T | null>;

@@ -28,9 +28,9 @@ const nearFactor = 4;
 /** Distance of a leader below which the differences between peers are noise. */
 const farMs = 5;
 /** A follower that has failed a read is not asked for this long. */
-const restMs = 1000;
-/** A follower that has answered late is not asked for this many times its delay, up to `restMs`. */
-const restFactor = 10;
+const backoffMs = 1000;
+/** A late follower is skipped for this many times its delay, up to `backoffMs`. */
+const backoffFactor = 10;
 
 /**
  * Sends the read of a key to a follower that is much nearer than the leader, if this node has no
@@ -44,7 +44,7 @@ export class NearReads {
   readonly #attempts: AttemptSender;
   readonly #table: () => RoutingTable;
   /** The time until which each node is left out. Infinity while its answer is overdue. */
-  readonly #restsUntilMs = new Map<NodeId, number>();
+  readonly #skippedUntilMs = new Map<NodeId, number>();
 
   constructor(options: NearReadsOptions, attempts: AttemptSender, table: () => RoutingTable) {
     this.#options = options;
@@ -70,12 +70,12 @@ export class NearReads {
     if (to === null) {
       return null;
     }
-    const patienceMs = multiRaft.peers.patienceMs(to) + multiRaft.peers.patienceMs(leader);
-    if (context.deadlineMs - this.#options.clock() < 2 * patienceMs) {
+    const waitMs = multiRaft.peers.patienceMs(to) + multiRaft.peers.patienceMs(leader);
+    if (context.deadlineMs - this.#options.clock() < 2 * waitMs) {
       return null;
     }
     const payload = encodeForwardedQuery(query, consistency, shard);
-    return this.#ask(routed, to, payload, patienceMs).then((answer) =>
+    return this.#ask(routed, to, payload, waitMs).then((answer) =>
       answer === null ? null : { value: decodeRead(routed, answer), servedBy: to },
     );
   }
@@ -104,7 +104,11 @@ export class NearReads {
     let nearest: NodeId | null = null;
     for (const id of voters.get(shard) ?? []) {
       const distanceMs = siblings.has(id) ? -1 : multiRaft.peers.distanceMs(id);
-      if (distanceMs < limitMs && isReachable(id) && (this.#restsUntilMs.get(id) ?? 0) <= clock()) {
+      if (
+        distanceMs < limitMs &&
+        isReachable(id) &&
+        (this.#skippedUntilMs.get(id) ?? 0) <= clock()
+      ) {
         nearest = id;
         limitMs = distanceMs;
       }
@@ -113,29 +117,29 @@ export class NearReads {
   }
 
   /**
-   * Resolves to the encoded answer, or to null after `patienceMs`. The request keeps its usual time
+   * Resolves to the encoded answer, or to null after `waitMs`. The request keeps its usual time
    * limit, so that its end shows whether the follower is slow or has failed.
    */
   #ask(
     routed: RoutedRequest,
     to: NodeId,
     payload: Uint8Array,
-    patienceMs: number,
+    waitMs: number,
   ): Promise<EncodedRead | null> {
     const { timers, clock } = this.#options;
     const startedMs = clock();
     return new Promise((resolve) => {
       let isLate = false;
-      const timer = timers.after(Math.ceil(patienceMs), () => {
+      const timer = timers.after(Math.ceil(waitMs), () => {
         isLate = true;
-        this.#restsUntilMs.set(to, Infinity);
+        this.#skippedUntilMs.set(to, Infinity);
         resolve(null);
       });
       const end = (answer: EncodedRead | null): void => {
         timer.cancel();
         if (answer === null || isLate) {
-          const ms = answer === null ? restMs : restFactor * (clock() - startedMs);
-          this.#restsUntilMs.set(to, clock() + Math.min(ms, restMs));
+          const ms = answer === null ? backoffMs : backoffFactor * (clock() - startedMs);
+          this.#skippedUntilMs.set(to, clock() + Math.min(ms, backoffMs));
         }
         resolve(answer);
       };

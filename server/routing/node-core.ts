@@ -25,7 +25,7 @@ import type { NodeLoads } from "./node-loads.ts";
 import type { PeerCalls } from "./peer-calls.ts";
 import type { Router } from "./router.ts";
 
-/** Everything that a feature gets from its node. It is complete before the first feature exists. */
+/** The basic parts of a node, on which its features are built. It is complete before they are. */
 export interface NodeCore {
   readonly env: NodeEnv;
   readonly replicas: NodeReplicas;
@@ -50,7 +50,7 @@ export interface NodeCore {
   readonly levelOf: (node: NodeId) => FeatureLevel | null;
 }
 
-/** The identity and the surroundings of a process. A simulation replaces time and chance. */
+/** The identity and the environment of a process. A simulation replaces time and randomness. */
 export interface NodeEnv {
   readonly nodeId: NodeId;
   readonly instanceId: string;

@@ -26,13 +26,13 @@ export interface NodeLoadsOptions {
 }
 
 /** Maximum time to wait for the load of a connected node. Only a very busy node takes longer. */
-const patienceMs = 1000;
+const answerTimeoutMs = 1000;
 /** Callers within this time share one answer, so that many readers cost as much as one. */
 const sharedForMs = 250;
 /** The first feature level at which nodes answer requests for their load. */
 const levelWithLoads = 2;
 
-/** The addition to a load that a caller wants: none, the report (true), sizes or usage. */
+/** What a caller wants besides the load: nothing, the health report (true), sizes or usage. */
 type Addition = boolean | "sizes" | "usage";
 
 /** The additions that a request names by one byte, which is their position plus 1. */
@@ -107,7 +107,7 @@ export class NodeLoads {
     if ((featureLevelOf(node) ?? 0) < levelWithLoads) {
       return null;
     }
-    return peers.ask(loadCall, node, addition, { timeoutMs: patienceMs });
+    return peers.ask(loadCall, node, addition, { timeoutMs: answerTimeoutMs });
   }
 }
 

@@ -65,10 +65,7 @@ export class RecentLoads {
     }
   }
 
-  /**
-   * Adds a measurement. Discards the older measurements of a node that did not answer or that has
-   * restarted.
-   */
+  /** Adds a measurement. Drops the older ones if the node did not answer, or has restarted. */
   #add(node: NodeId, load: NodeLoad | null): void {
     const atMs = this.#clock();
     this.#uses.delete(node);

@@ -117,10 +117,7 @@ export class RequestServer {
       .finally(() => holding.release());
   }
 
-  /**
-   * Returns the memory account of another node. Accounts are never closed, because nodes rarely
-   * join or leave the cluster.
-   */
+  /** Returns the memory account of another node. It is never closed: nodes rarely change. */
   #accountOf(node: NodeId): Account {
     const account = this.#accounts.get(node) ?? this.#options.budget.open(`node ${node}`);
     this.#accounts.set(node, account);

@@ -3,10 +3,7 @@ import type { RequestId } from "../../storage/commands/commands.ts";
 
 interface Window {
   next: number;
-  /**
-   * Smallest number that may still be open. The router sends no request with a smaller number
-   * again.
-   */
+  /** Smallest number that may still be open. The router never resends a smaller one. */
   low: number;
   readonly open: Set<number>;
 }
@@ -22,11 +19,7 @@ export class RequestWindow {
   /** First number of a new window. It is above all numbers of the forgotten windows. */
   #first = 1;
 
-  /**
-   * Creates an empty window.
-   *
-   * @param origin identifies this start of this node: `nodeId/incarnation/instanceId`
-   */
+  /** @param origin identifies this start of this node: `nodeId/incarnation/instanceId` */
   constructor(origin: string) {
     this.#origin = origin;
   }

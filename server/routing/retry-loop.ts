@@ -13,9 +13,7 @@ import {
   shuttingDown,
 } from "./failures.ts";
 
-/**
- * The data of the current cluster map that the router needs. Each new map replaces the whole table.
- */
+/** The part of the cluster map that the router needs. Each new map replaces the whole table. */
 export interface RoutingTable {
   readonly epoch: number;
   /** The feature level of the cluster. Every shard applies commands of this level. */
@@ -23,9 +21,7 @@ export interface RoutingTable {
   readonly ring: Ring;
   /** The ids of all data shards in ascending order. */
   readonly shards: readonly ShardId[];
-  /**
-   * The nodes with a replica of each shard. The router asks them when it does not know the leader.
-   */
+  /** The nodes with a replica of each shard. They are asked while the leader is unknown. */
   readonly members: ReadonlyMap<ShardId, readonly NodeId[]>;
   readonly voters: ReadonlyMap<ShardId, readonly NodeId[]>;
   /** The other nodes on the machine of this node. */
@@ -92,7 +88,7 @@ export class RetryLoop {
       }
       const { leaders, clock, majorities } = this.#options;
       if (result.type === "locked") {
-        this.checkPatience(routed, result.home);
+        this.checkLockWait(routed, result.home);
       } else if (result.type === "uncertain") {
         routed.isUncertain = true;
       } else if (result.leader !== null && result.leader !== target) {
@@ -100,14 +96,18 @@ export class RetryLoop {
         if (this.#isReachable(result.leader)) {
           continue;
         }
-      } else if (target !== null && target === leaders.leader(shard) && !this.#hears(shard)) {
+      } else if (
+        target !== null &&
+        target === leaders.leader(shard) &&
+        !this.#hasWorkingReplica(shard)
+      ) {
         // The node in the table did not act as leader. This node has no replica that would report
         // the new leader, so remove the entry and ask another member next.
         leaders.doubt(shard);
       }
       const leftMs = context.deadlineMs - clock();
       const isOver = leftMs <= 0 || context.signal?.aborted === true;
-      if (isOver || majorities.isLost(shard) || this.#isHopeless(shard)) {
+      if (isOver || majorities.isLost(shard) || this.#areAllStopping(shard)) {
         throw this.#unanswered(routed);
       }
       const waitedFromMs = clock();
@@ -146,13 +146,13 @@ export class RetryLoop {
       throw keyMoving(shard);
     }
     if (routed.shard !== shard) {
-      // The taker is activated beside the map's change, so its refusals end soon.
+      // The receiving shard is activated together with the map's change, so its refusals end soon.
       move.tries = 0;
     }
   }
 
   /** Throws unless a request that has met a locked key should be sent again. */
-  checkPatience(routed: RoutedRequest, home: ShardId | null): void {
+  checkLockWait(routed: RoutedRequest, home: ShardId | null): void {
     const { majorities, clock } = this.#options;
     const { shard, waits, context, isUncertain } = routed;
     const missing = home === null ? [] : majorities.missing(home);
@@ -174,13 +174,13 @@ export class RetryLoop {
     if (leader !== null && this.#isReachable(leader)) {
       return leader;
     }
-    if (this.#hears(shard)) {
+    if (this.#hasWorkingReplica(shard)) {
       // Ask the replica, because the table may lack its leader: the replica reports a leader only
       // once, and the entry may have been removed while the replica did not take part yet.
       const followed = multiRaft.replica(shard)?.raft.leader ?? null;
       return followed !== null && this.#isReachable(followed) ? followed : null;
     }
-    const empty = majorities.empty(shard);
+    const empty = majorities.emptyVoters(shard);
     const members = (this.#table().members.get(shard) ?? []).filter(
       (id) => isReachable(id) && !empty.includes(id),
     );
@@ -199,15 +199,13 @@ export class RetryLoop {
    * Returns whether the shard will get no leader before this node has stopped. This is the case
    * when this node and all members of the shard are stopping, and this node has no working replica.
    */
-  #isHopeless(shard: ShardId): boolean {
+  #areAllStopping(shard: ShardId): boolean {
     const members = this.#table().members.get(shard) ?? [];
-    return !this.#hears(shard) && this.#options.multiRaft.peers.areAllLeaving(members);
+    return !this.#hasWorkingReplica(shard) && this.#options.multiRaft.peers.areAllLeaving(members);
   }
 
-  /**
-   * Returns whether this node has a working replica of the shard, which reports every new leader.
-   */
-  #hears(shard: ShardId): boolean {
+  /** Returns whether this node has a working replica of the shard, which reports each leader. */
+  #hasWorkingReplica(shard: ShardId): boolean {
     return this.#options.multiRaft.replica(shard)?.followsGroup ?? false;
   }
 
@@ -222,7 +220,9 @@ export class RetryLoop {
     if (loss !== null) {
       return loss;
     }
-    return this.#isHopeless(shard) ? shuttingDown(shard) : noLeader(shard, leaders.leader(shard));
+    return this.#areAllStopping(shard)
+      ? shuttingDown(shard)
+      : noLeader(shard, leaders.leader(shard));
   }
 
   /** Returns the error for a request that may have been applied. */

@@ -7,15 +7,9 @@ import type { Command, CommandEnvelope, RequestId } from "../../storage/commands
 import type { ReadEstimate } from "../../storage/machine/stored-bytes.ts";
 import type { RequestWindow } from "./request-window.ts";
 
-/**
- * Size up to which a command needs no memory reservation of its own. The reservation that every
- * request makes covers it.
- */
+/** A command up to this size is covered by the memory that every request reserves. */
 const freeBytes = 8 * 1024;
-/**
- * Number of copies of a command in memory: the request, the log entry, the messages to followers,
- * and the new state.
- */
+/** Copies of a command in memory: request, log entry, messages to followers, and new state. */
 const formsOfCommand = 4;
 
 /**

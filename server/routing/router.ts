@@ -197,7 +197,7 @@ export class Router {
         work?.onValue("put", command.value.length);
       }
       for (;;) {
-        // The shard may have missed the closing. With its gate, it still answers a retry.
+        // The shard may not be closed yet. Sending the gate along still lets it answer a retry.
         const gate = this.#options.meta().owedGate();
         if (gate !== null && !passesGate(command.type)) {
           await this.executeShard(routed.shard, gate, routed.context).catch(() => {
@@ -235,7 +235,7 @@ export class Router {
         write.close();
         routed.isUncertain = false;
         if (outcome.result.type === "key_locked") {
-          this.#retries.checkPatience(routed, outcome.result.home);
+          this.#retries.checkLockWait(routed, outcome.result.home);
         } else {
           await this.#followWrite(routed, command);
         }
@@ -365,9 +365,7 @@ export class Router {
     );
   }
 
-  /**
-   * Returns a number above 0 if a replica knows a later move than the map, below 0 if it lacks one.
-   */
+  /** Returns a number above 0 if a replica knows a later move than the map, below 0 if it lags. */
   #leadOf(shard: ShardId, lastMove = 0): number {
     return lastMove - (this.table.lastMoves.get(shard) ?? 0);
   }
@@ -379,7 +377,7 @@ export class Router {
     consistency: Consistency,
   ): Promise<Served<QueryResult>> {
     const { nodeId, localReads } = this.#options;
-    // If the replica here is behind, only the leader is sure to be further.
+    // If the local replica is behind, only the leader is sure to have a newer state.
     const asking = localReads.hosts(routed.shard)
       ? null
       : this.#nearReads.read(routed, query, consistency);
@@ -448,9 +446,7 @@ function needsOpenCluster(
   return !takesAnyAge(consistency) && query.type !== "chunk" && context.allowsClosed !== true;
 }
 
-/**
- * Returns whether an answer counts, although the replica's arcs may differ from those in the map.
- */
+/** Returns whether an answer is valid although the replica's arcs may differ from the map's. */
 function fits(
   { type, lastMove = 0 }: QueryResult,
   lead: number,

@@ -221,8 +221,8 @@ export function declareBackupHistory(
 }
 
 /**
- * Counts the reconfigurations that have not ended, and how many of them wait for something. A
- * reconfiguration that only waits for its turn needs no operator, so it does not count as waiting.
+ * Counts the active reconfigurations, and how many of them are blocked. One that only waits for its
+ * turn needs no operator, so it does not count as blocked.
  */
 function countReconfigurations(reconfigurations: readonly Reconfiguration[]): Counts {
   const active = reconfigurations.filter(isActive);

@@ -1,13 +1,13 @@
 import type { PeerStatus } from "../../cluster/multiraft/interfaces/transport.ts";
 import type { NodeId } from "../../cluster/types.ts";
 
-/** A trouble lasts if it has cost `secondsMin` in a window, and has shown itself recently. */
+/** A problem is lasting if it has cost `secondsMin` in a window, and has occurred recently. */
 const lasting = { windowMs: 60_000, secondsMin: 12, recentMs: 20_000 };
-/** Most seconds that one incident counts. So a single outage is no lasting trouble. */
+/** One incident counts for at most this long, so a single outage is no lasting problem. */
 const incidentSecondsMax = 4;
 /** Delay that indicates a lost packet. TCP repeats one after 200 ms at the earliest. */
 const lateMs = 150;
-/** Period for the usual round trip. Two of them are too short to make a longer route a trouble. */
+/** Period over which the usual round trip is measured. A longer route becomes usual within two. */
 const usualPeriodMs = 5000;
 /** Traffic of a link in a second from which frames may be late because they wait for others. */
 const crowdedBytes = 1024 * 1024;
@@ -137,7 +137,7 @@ export class DegradationDetector {
     }
   }
 
-  /** Returns the part of the time just passed in which this process has not stalled. */
+  /** Returns the part of the time just passed that no stall of this process explains. */
   #unexplained(durationMs: number): number {
     const nowMs = this.#options.clock();
     const stalls = this.#stalls.filter(({ endMs }) => nowMs - endMs < durationMs);

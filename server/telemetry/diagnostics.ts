@@ -104,10 +104,7 @@ export class Diagnostics implements RequestObserver {
     return this.#options.history.all();
   }
 
-  /**
-   * Returns the kept events after the event with the id `after`, then each new event. See
-   * `EventLog`.
-   */
+  /** Returns the kept events after the one with the id `after`, and then each new event. */
   events(after: string | null, signal: AbortSignal): AsyncIterable<RecordedEvent> {
     return this.#options.events.follow(after, signal);
   }

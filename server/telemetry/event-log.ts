@@ -3,10 +3,7 @@ import type { ClusterEvent, RecordedEvent } from "../base/api/events.ts";
 /** Number of events that a node remembers. */
 const eventsMax = 1000;
 
-/**
- * The latest events that this node has seen, for GET /v1/events. They are kept in memory only, so a
- * restart forgets them.
- */
+/** The latest events that this node has seen, for GET /v1/events. A restart forgets them. */
 export class EventLog {
   readonly #run: string;
   readonly #now: () => Date;
@@ -16,11 +13,7 @@ export class EventLog {
   /** Functions that wake the readers which wait for the next event. */
   readonly #waiting = new Set<() => void>();
 
-  /**
-   * Creates an empty list.
-   *
-   * @param run identifies this process, because each process numbers its events from the beginning
-   */
+  /** @param run identifies this process, because each process numbers its events anew */
   constructor(run: string, now: () => Date = () => new Date()) {
     this.#run = run;
     this.#now = now;

@@ -19,10 +19,7 @@ export interface FailureDetectorOptions {
   readonly acceptablePauseMs: number;
 }
 
-/**
- * Maximum suspicion. Larger values make no difference to a reader, and JSON cannot represent
- * infinity.
- */
+/** Maximum suspicion. Larger values tell a reader nothing, and JSON has no infinity. */
 export const suspicionMax = 30;
 
 /**

@@ -18,8 +18,7 @@ export class GroupMetrics {
 
   constructor(metrics: Metrics, nodeId: NodeId) {
     this.#into = metrics.instruments;
-    // Start at zero, because snapshots are rare, and a dashboard shows an error for a metric
-    // without a value.
+    // Start at zero: snapshots are rare, and a dashboard shows an error for a missing metric.
     this.#into.snapshotBytes.inc({ op: "send" }, 0);
     this.#nodeId = nodeId;
   }
@@ -52,10 +51,7 @@ export class GroupMetrics {
     }
   }
 
-  /**
-   * Records the end of a snapshot transfer. The bytes of a failed transfer count, too, because they
-   * used the network.
-   */
+  /** Records the end of a snapshot transfer. Failed ones count, too, as they used the network. */
   onSnapshot(op: SnapshotOperation, error: Error | null, transfer: SnapshotTransfer | null): void {
     (error === null ? this.#into.snapshots : this.#into.snapshotFailures).inc({ op }, 1);
     if (transfer !== null) {

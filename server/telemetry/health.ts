@@ -14,10 +14,7 @@ export interface HealthSnapshot {
   readonly isStopping: boolean;
   /** Epoch of the cluster map, or null if the node has no map yet. */
   readonly epoch: number | null;
-  /**
-   * Whether `hasCaughtUp` has returned true since the start of this node. Stays true even if a
-   * replica falls behind later.
-   */
+  /** Whether `hasCaughtUp` has ever returned true since the start of this node. */
   readonly hasCaughtUp: boolean;
   readonly isReader?: boolean;
   /** All shards with keys and all open namespaces, on whichever nodes they are. */
@@ -53,10 +50,7 @@ export interface ReplicaHealth {
   readonly isReceivingSnapshot: boolean;
   /** Whether it has had all committed entries at some moment since the start of this node. */
   readonly hasBeenCurrent: boolean;
-  /**
-   * Index of the last entry that the leader has committed, even if this replica has not received
-   * the entry yet.
-   */
+  /** Index of the last entry that the leader has committed, even if this replica lacks it. */
   readonly commitIndex: number;
   readonly appliedIndex: number;
 }
@@ -83,9 +77,7 @@ export interface HealthReport {
 export interface HealthCheck {
   readonly name: string;
   readonly ok: boolean;
-  /**
-   * Whether the node is not ready if this check fails. Other checks are information for operators.
-   */
+  /** Whether a failure makes the node unready. Other checks only inform operators. */
   readonly required: boolean;
   /** One sentence that says what is wrong and where, or that all is well. */
   readonly detail: string;

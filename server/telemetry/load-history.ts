@@ -24,7 +24,6 @@ export interface LoadHistoryOptions extends Pick<NodeCore, "peers" | "levelOf"> 
   readonly members: () => readonly NodeId[];
   /** Returns the operations since the start of this process. */
   readonly work: () => Work;
-  /** Returns monotonic milliseconds. */
   readonly clock: () => number;
 }
 

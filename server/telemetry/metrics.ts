@@ -93,10 +93,7 @@ export interface MetricDefinition {
   readonly labels: readonly string[];
 }
 
-/**
- * Declares metrics. A `Tally` counts the values of each metric, and the registry of prom-client
- * renders them for a scrape.
- */
+/** Declares metrics. A `Tally` counts the values of each, and prom-client renders them. */
 class Declarer implements MetricDeclarations<ScrapeState> {
   readonly definitions: MetricDefinition[] = [];
   /** For each computed metric, the function that replaces all its series. */

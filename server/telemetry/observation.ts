@@ -32,10 +32,7 @@ import type { LeaderTable } from "../routing/leader-table.ts";
 import type { Majorities } from "../routing/majorities.ts";
 import type { MetaShard } from "../routing/meta-shard.ts";
 
-/**
- * Silence after which a node is shown as not connected. The connections of a paused node stay open
- * for much longer.
- */
+/** A node that is silent for this long is shown as not connected, even if its sockets are open. */
 const silenceMsMax = 1500;
 /** Number of replicas whose sizes are measured. Their median stands for all shards. */
 const measuredReplicasMax = 64;
@@ -115,10 +112,7 @@ export interface DiskSnapshot {
   readonly payloads: { readonly bytes: number; readonly liveBytes: number };
 }
 
-/**
- * Reads the state of a running node for metrics, health checks and GET /v1/cluster. It never
- * changes the state.
- */
+/** Reads the state of a running node for metrics, health checks and GET /v1/cluster. */
 export class Observation {
   readonly #options: ObservationOptions;
   readonly #roundTripMs = new Map<NodeId, number>();
@@ -287,7 +281,7 @@ export class Observation {
           ...(namespace && { namespace: namespace.name }),
           leader: leaderOf(id),
           missingVoters: majorities.missing(id),
-          emptyVoters: majorities.empty(id),
+          emptyVoters: majorities.emptyVoters(id),
           oldCopies: majorities.oldCopies(id),
           halt: multiRaft.replica(id)?.halt ?? majorities.haltOf(id),
         })),
@@ -373,7 +367,7 @@ export class Observation {
     const replica = multiRaft.replica(id);
     const leader = leaderOf(id);
     const leaderUnknownMs = leader === null ? Math.round(leaders.ageMs(id)) : 0;
-    const empty = majorities.empty(id);
+    const empty = majorities.emptyVoters(id);
     const isEmptyHere =
       replica !== null &&
       (replica.raft.isQuarantined || replica.isOutOfService || replica.halt?.isOvertaken === true);

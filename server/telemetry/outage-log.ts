@@ -32,7 +32,7 @@ interface Outage {
  */
 const rememberMs = 30_000;
 /** Time after which a warning lists the shards of a lost node that still have no leader. */
-const patienceMs = 10_000;
+const leaderlessWarnMs = 10_000;
 /** Time after which a failing connection to a node causes a warning. */
 const connectMs = 30_000;
 
@@ -74,10 +74,7 @@ export class OutageLog {
     }
   }
 
-  /**
-   * Records that the connection to a node has ended. A second call for the same outage updates the
-   * evidence.
-   */
+  /** Records that the connection to a node has ended. A second call updates the reason. */
   disconnected(peer: NodeId, evidence: "gone" | "lost"): void {
     if (this.#isStopped) {
       return;
@@ -98,7 +95,7 @@ export class OutageLog {
     if (waiting.size === 0) {
       this.#report(peer, outage);
     } else {
-      outage.reminder = this.#timers.after(patienceMs, () => this.#remind(peer, outage));
+      outage.reminder = this.#timers.after(leaderlessWarnMs, () => this.#remind(peer, outage));
     }
   }
 
@@ -146,10 +143,7 @@ export class OutageLog {
     }
   }
 
-  /**
-   * Ends all reports. Must be called when this node stops, because its connections then end without
-   * an outage.
-   */
+  /** Ends all reports. Call it when this node stops, because that is no outage of the others. */
   stop(): void {
     this.#isStopped = true;
     for (const { reminder } of [...this.#outages.values(), ...this.#problems.values()]) {

@@ -1,15 +1,9 @@
 import type { ErrorCode } from "../base/api/errors.ts";
 
-/**
- * Receives an event for each HTTP request. Events contain the template of the route, such as
- * `/v1/kv/*`, instead of the URL.
- */
+/** Receives an event for each HTTP request, with the route's template instead of its URL. */
 export interface RequestObserver {
   onRequest(): void;
-  /**
-   * Called when a request was refused before it started, because the node has reached a limit or
-   * the request is not valid HTTP.
-   */
+  /** Called when a request was refused before it started: at a limit, or as invalid HTTP. */
   onRefused(code: ErrorCode): void;
   onAnswer(answer: FinishedRequest): void;
   /** Called when the node has closed a connection because its client exceeded a limit. */

@@ -141,10 +141,7 @@ interface Watched {
   readonly lags: Map<NodeId, Lag>;
 }
 
-/**
- * The progress of a member that has not reached `targetIndex` yet. The leader's log had this index
- * at `sinceMs`.
- */
+/** A member that has not reached `targetIndex`, which the leader's log had at `sinceMs`. */
 interface Lag {
   readonly targetIndex: number;
   readonly sinceMs: number;

@@ -104,11 +104,7 @@ export class HistogramSeries implements Countable {
   readonly #counts: Float64Array;
   #sum = 0;
 
-  /**
-   * Creates a histogram without observations.
-   *
-   * @param bounds upper bounds of the buckets in ascending order
-   */
+  /** @param bounds upper bounds of the buckets in ascending order */
   constructor(bounds: readonly number[]) {
     this.#bounds = bounds;
     this.#counts = new Float64Array(bounds.length + 1);
@@ -163,11 +159,7 @@ export class NumberTally<Name extends string> extends Tally<Name, NumberSeries> 
 
 /** A histogram with labels. All its series have the same buckets. */
 export class HistogramTally<Name extends string> extends Tally<Name, HistogramSeries> {
-  /**
-   * Creates a histogram without series.
-   *
-   * @param bounds upper bounds of the buckets in ascending order
-   */
+  /** @param bounds upper bounds of the buckets in ascending order */
   constructor(names: readonly Name[], bounds: readonly number[]) {
     super(names, () => new HistogramSeries(bounds));
   }

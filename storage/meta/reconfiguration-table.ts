@@ -2,6 +2,7 @@ import {
   type Reconfiguration,
   isActive,
   isRingChange,
+  nextId,
   type RingChange,
   reconfigurationLimits,
 } from "../../cluster/sharding/reconfiguration.ts";
@@ -12,12 +13,12 @@ import type { StateStore } from "../state/state-store.ts";
 import { soleRow, stateTable } from "../state/state-tables.ts";
 
 /**
- * The reconfigurations of the meta shard. Each reconfiguration has a row, and one row lists the
- * ids. The table keeps all active reconfigurations and the newest reconfigurations that have ended.
+ * The reconfigurations of the meta shard: all active ones, and the newest that have ended. Each has
+ * a row, and one further row lists their ids.
  */
 export class ReconfigurationTable {
   readonly #state: StateStore;
-  #reconfigurations: readonly Reconfiguration[] = [];
+  #all: readonly Reconfiguration[] = [];
 
   constructor(state: StateStore) {
     this.#state = state;
@@ -26,67 +27,63 @@ export class ReconfigurationTable {
 
   /** All reconfigurations, oldest first. Every change creates a new list. */
   get all(): readonly Reconfiguration[] {
-    return this.#reconfigurations;
+    return this.#all;
   }
 
   /** The running reconfigurations that move keys between shards. */
   get activeRingChanges(): readonly RingChange[] {
-    return this.#reconfigurations.filter(isRingChange).filter(isActive);
+    return this.#all.filter(isRingChange).filter(isActive);
   }
 
   /** Reads all reconfigurations again. Call it when a snapshot has replaced the state. */
   reload(): void {
     const ids = this.#read(stateTable.reconfigurationIds, soleRow, idList.read) ?? [];
-    this.#reconfigurations = ids.flatMap(
+    this.#all = ids.flatMap(
       (id) => this.#read(stateTable.reconfigurations, keyOf(id), reconfigurationField.read) ?? [],
     );
   }
 
   /**
-   * Returns why a reconfiguration may not be stored, or null. It must either have the same step
-   * as the stored reconfiguration with its id, or be a new reconfiguration with the next free id.
-   * `stale` means that the sender has not seen the current state.
+   * Returns why a reconfiguration may not be stored, or null. It must have the step of the stored
+   * one with its id, or be new and have the next free id. `stale` means that its sender is behind.
    */
-  objectionTo(reconfiguration: Reconfiguration): string | "stale" | null {
-    const known = this.#reconfigurations.find(({ id }) => id === reconfiguration.id);
+  objectionTo(update: Reconfiguration): string | "stale" | null {
+    const known = this.#all.find(({ id }) => id === update.id);
     if (known === undefined) {
-      const isNext = reconfiguration.id === (this.#reconfigurations.at(-1)?.id ?? 0) + 1;
-      const activeCount = this.#reconfigurations.filter(isActive).length;
-      if (!isNext || reconfiguration.step !== 0) {
+      const isNext = update.id === nextId(this.#all);
+      const activeCount = this.#all.filter(isActive).length;
+      if (!isNext || update.step !== 0) {
         return "stale";
       }
       return activeCount < reconfigurationLimits.active
         ? null
         : `${activeCount} jobs are running: wait until one has ended, or cancel one`;
     }
-    return known.step === reconfiguration.step && isActive(known) ? null : "stale";
+    return known.step === update.step && isActive(known) ? null : "stale";
   }
 
-  /**
-   * Stores a reconfiguration and increments its step. Deletes the oldest ended reconfiguration if
-   * there are too many.
-   */
-  put(reconfiguration: Reconfiguration): void {
-    const next = { ...reconfiguration, step: reconfiguration.step + 1 };
-    const others = this.#reconfigurations.filter(({ id }) => id !== reconfiguration.id);
+  /** Stores `update` with the next step. Deletes the oldest ended ones if there are too many. */
+  put(update: Reconfiguration): void {
+    const next = { ...update, step: update.step + 1 };
+    const others = this.#all.filter(({ id }) => id !== update.id);
     const reconfigurations = [...others, next].sort((a, b) => a.id - b.id);
     const ended = reconfigurations.filter((other) => !isActive(other));
     // A long reconfiguration may be the oldest when it ends, and its client must still see the
     // result. Earlier releases drop it, so only reconfigurations that they do not know can stay.
-    const stays = isRingChange(reconfiguration) || reconfiguration.resize !== undefined;
+    const stays = isRingChange(update) || update.resize !== undefined;
     const droppable = stays ? ended.filter((other) => other !== next) : ended;
     const dropped = droppable.slice(0, Math.max(0, ended.length - reconfigurationLimits.ended));
     for (const { id } of dropped) {
       this.#state.delete(this.#state.find(stateTable.reconfigurations, keyOf(id)));
     }
-    this.#reconfigurations = reconfigurations.filter((other) => !dropped.includes(other));
+    this.#all = reconfigurations.filter((other) => !dropped.includes(other));
     this.#state.write(
       stateTable.reconfigurations,
-      keyOf(reconfiguration.id),
+      keyOf(update.id),
       reconfigurationField.write,
       next,
     );
-    const ids = this.#reconfigurations.map(({ id }) => id);
+    const ids = this.#all.map(({ id }) => id);
     this.#state.write(stateTable.reconfigurationIds, soleRow, idList.write, ids);
   }
 

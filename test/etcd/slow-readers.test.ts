@@ -77,7 +77,7 @@ test("a stream has no room after a few small messages, until its client reads", 
   assert.ok(sent > 10 && sent < 100, `${sent} messages`);
   read();
   await rpc.room;
-  assert.deepEqual([rpc.look(clock() + 3_600_000), rpc.outcome], [false, null]);
+  assert.deepEqual([rpc.checkTimeouts(clock() + 3_600_000), rpc.outcome], [false, null]);
 });
 
 test("a client that stops reading a large answer stops its source, and is cut off", async (context) => {
@@ -94,8 +94,8 @@ test("a client that stops reading a large answer stops its source, and is cut of
     }
   });
   await setImmediate();
-  assert.equal(rpc.look(clock() + 20_000), false);
-  assert.equal(rpc.look(clock() + 40_000), true);
+  assert.equal(rpc.checkTimeouts(clock() + 20_000), false);
+  assert.equal(rpc.checkTimeouts(clock() + 40_000), true);
   await sent;
   assert.deepEqual([made, hasEnded, rpc.outcome], [1, true, "Canceled"]);
 });

@@ -20,7 +20,11 @@ async function leader(): Promise<{
   const state = { leads: true, isAlone: false, confirm: () => Promise.resolve(true) };
   const freeKeys = new FreeKeys({
     leads: () => state.leads,
-    localReads: { confirm: () => state.confirm(), outwait, hasOtherVoters: () => !state.isAlone },
+    localReads: {
+      confirm: () => state.confirm(),
+      awaitTransactions,
+      hasOtherVoters: () => !state.isAlone,
+    },
     machine: () => harness.machine,
     clock: () => harness.nowMs,
   });
@@ -31,7 +35,7 @@ async function leader(): Promise<{
   return { harness, state, choose };
 }
 
-function outwait(): never {
+function awaitTransactions(): never {
   assert.fail("no key is locked");
 }
 
@@ -52,7 +56,7 @@ test("one search serves takers of several keys, each up to the size of an answer
   let searches = 0;
   const freeKeys = new FreeKeys({
     leads: () => true,
-    localReads: { confirm: async () => ++searches > 0, outwait },
+    localReads: { confirm: async () => ++searches > 0, awaitTransactions },
     machine: () => harness.machine,
     clock: () => 0,
   });
@@ -76,7 +80,7 @@ test("a leader needs a quorum for the order of a tag, and to say that no key is 
     let hasQuorum = true;
     const freeKeys = new FreeKeys({
       leads: () => true,
-      localReads: { confirm: async () => hasQuorum, outwait },
+      localReads: { confirm: async () => hasQuorum, awaitTransactions },
       machine: () => harness.machine,
       clock: () => 0,
     });
@@ -163,7 +167,10 @@ test("a later search has the latest deadline of its own takers", async () => {
   const deadlines: number[] = [];
   const freeKeys = new FreeKeys({
     leads: () => true,
-    localReads: { confirm: async (_shard, deadlineMs) => deadlines.push(deadlineMs) > 0, outwait },
+    localReads: {
+      confirm: async (_shard, deadlineMs) => deadlines.push(deadlineMs) > 0,
+      awaitTransactions,
+    },
     machine: () => machine,
     clock: () => 0,
   });

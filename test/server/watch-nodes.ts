@@ -306,7 +306,7 @@ export class WatchNode implements WatchReader {
     return this.source(shard) !== null;
   }
 
-  stallOf(shard: ShardId): never {
+  stallError(shard: ShardId): never {
     assert.fail(`no watch asks for an error about shard ${shard}`);
   }
 

@@ -16,7 +16,7 @@ import { ServiceError } from "../../server/base/api/errors.ts";
 import {
   absenceMs,
   openingStep,
-  stillbornMs,
+  failedStartMs,
 } from "../../server/control/reconfiguration/namespaces/opening-steps.ts";
 import { reconfigurationFor } from "../../server/control/reconfiguration/shards/plans.ts";
 import { decodeMetaCommand, encodeMetaCommand } from "../../storage/commands/meta-commands.ts";
@@ -56,7 +56,7 @@ test("a namespace opens only when its group has all voters", () => {
 
 test("while nodes are down, a namespace opens with a majority of the voters, not with fewer", () => {
   assert.equal(step(born, [n1], 0, "n3"), null);
-  assert.equal(step(born, [n1], 2 * stillbornMs, "n2 n3"), null);
+  assert.equal(step(born, [n1], 2 * failedStartMs, "n2 n3"), null);
   const two = after(born, step(born, [n1], absenceMs, "n3"));
   assert.deepEqual(shardOf(two).voters, ["n1", "n2"]);
   assert.equal(step(two, shardOf(two).voters, 0, "n3")?.type, "openNamespace");
@@ -66,7 +66,7 @@ test("while nodes are down, a namespace opens with a majority of the voters, not
 test("a stillborn namespace is replaced on another node, and an open one never is", () => {
   const steps = [
     [born, step(born, null, absenceMs + 1, "n1")],
-    [born, step(born, null, stillbornMs + 1)],
+    [born, step(born, null, failedStartMs + 1)],
     [grown, step(grown, [n1], absenceMs + 1, "n3")],
   ] as const;
   for (const [map, next] of steps) {

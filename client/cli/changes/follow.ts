@@ -18,10 +18,7 @@ import {
 const pollMs = 500;
 const endSignals = ["SIGINT", "SIGTERM"] as const;
 
-/**
- * Starts one reconfiguration after the other, and follows them. With `--dry-run`, prints their
- * plans.
- */
+/** Starts reconfigurations in order, and follows them. With `--dry-run`, prints their plans. */
 export async function runReconfigurations(
   input: Input,
   caller: Caller,
@@ -39,9 +36,9 @@ export async function runReconfigurations(
       [await start()].flat().forEach((it) => open.add(it));
     }
     let isDone = true;
-    for (const reconfiguration of open) {
-      isDone = (await showProgress(input, caller, reconfiguration)).state === "done" && isDone;
-      open.delete(reconfiguration);
+    for (const current of open) {
+      isDone = (await showProgress(input, caller, current)).state === "done" && isDone;
+      open.delete(current);
     }
     if (!isDone) {
       throw new Exit(exitCodes.error);
@@ -49,25 +46,22 @@ export async function runReconfigurations(
   });
 }
 
-/**
- * Shows the progress of a reconfiguration until it ends. The reconfiguration goes on if this
- * command is interrupted.
- */
+/** Shows the progress of a reconfiguration until it ends. Interrupting this does not cancel it. */
 export async function follow(
   input: Input,
   caller: Caller,
-  reconfiguration: PrintedReconfiguration,
+  current: PrintedReconfiguration,
 ): Promise<void> {
-  await withAdvice(new Set(hasEnded(reconfiguration) ? [] : [reconfiguration]), () =>
-    showProgress(input, caller, reconfiguration),
+  await withAdvice(new Set(hasEnded(current) ? [] : [current]), () =>
+    showProgress(input, caller, current),
   );
 }
 
-function printPlan(input: Input, reconfiguration: PrintedReconfiguration): void {
+function printPlan(input: Input, current: PrintedReconfiguration): void {
   if (formatOf(input) === "json") {
-    printJson(reconfiguration.document);
+    printJson(current.document);
   } else {
-    planLines(reconfiguration).forEach((line) => print(line));
+    planLines(current).forEach((line) => print(line));
   }
 }
 
@@ -96,38 +90,29 @@ async function showProgress(
   caller: Caller,
   first: PrintedReconfiguration,
 ): Promise<PrintedReconfiguration> {
-  const countOf = (reconfiguration: PrintedReconfiguration): number =>
-    movesArcs(reconfiguration)
-      ? reconfiguration.movedKeyCount
-      : Math.round(reconfiguration.progress * reconfiguration.moves.length);
+  const countOf = (current: PrintedReconfiguration): number =>
+    movesArcs(current)
+      ? current.movedKeyCount
+      : Math.round(current.progress * current.moves.length);
   const progress = startProgress(`Job ${first.id}${movesArcs(first) ? ", keys" : ""}`, 1);
-  let reconfiguration = first;
+  let current = first;
   let shown: string | null = null;
   try {
-    while (!hasEnded(reconfiguration)) {
+    while (!hasEnded(current)) {
       // The first state is old if this command has followed another reconfiguration meanwhile.
-      await sleep(reconfiguration === first ? 0 : pollMs, caller.closing);
-      const next = reconfigurationOf(
-        await callJson(caller, "GET", jobPath(String(reconfiguration.id))),
-      );
-      progress.advance(
-        countOf(next) - (reconfiguration === first ? 0 : countOf(reconfiguration)),
-        next.progress,
-      );
-      reconfiguration = next;
-      if (
-        reconfiguration.waiting !== shown &&
-        reconfiguration.waiting !== null &&
-        !hasEnded(reconfiguration)
-      ) {
+      await sleep(current === first ? 0 : pollMs, caller.closing);
+      const next = reconfigurationOf(await callJson(caller, "GET", jobPath(String(current.id))));
+      progress.advance(countOf(next) - (current === first ? 0 : countOf(current)), next.progress);
+      current = next;
+      if (current.waiting !== shown && current.waiting !== null && !hasEnded(current)) {
         progress.end();
-        note(`job ${reconfiguration.id} waits: ${reconfiguration.waiting}`);
+        note(`job ${current.id} waits: ${current.waiting}`);
       }
-      shown = reconfiguration.waiting;
+      shown = current.waiting;
     }
   } finally {
     progress.end();
   }
-  report(input, reconfiguration.document, endText(reconfiguration));
-  return reconfiguration;
+  report(input, current.document, endText(current));
+  return current;
 }

@@ -15,10 +15,7 @@ export function reconfigurationOf(document: Document): PrintedReconfiguration {
   return { ...clusterJobOf(document), document };
 }
 
-/**
- * Says how a reconfiguration changes the shards or the replication factor. Empty for other
- * reconfigurations.
- */
+/** Says how the shards or the replication factor change. Empty for other kinds. */
 export function changeText({ kind, shards, document }: PrintedReconfiguration): string {
   const {
     add = 0,

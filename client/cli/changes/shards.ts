@@ -14,9 +14,7 @@ export async function add(input: Input, { caller }: Connection): Promise<void> {
   await run(input, caller, [{ add: numberOf(input.argument(0), "the number of shards", 1) }]);
 }
 
-/**
- * Removes shards, with one reconfiguration for each. Starts none if one of them cannot be removed.
- */
+/** Removes shards, each by its own reconfiguration. Starts none if one cannot be removed. */
 export async function remove(input: Input, { caller }: Connection): Promise<void> {
   const ids = [...new Set(input.rest.map((id) => numberOf(id, "the id of a shard", 0)))];
   if (ids.length > reconfigurationLimits.ring) {

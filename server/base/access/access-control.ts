@@ -36,10 +36,7 @@ export interface AccessControlOptions {
   readonly state: () => AccessState | null;
   /** SHA-256 of the token of the first administrator in base64. Null if there is no such token. */
   readonly bootstrapHash: string | null;
-  /**
-   * Whether this node accepts the token of the first administrator although the cluster has other
-   * administrators.
-   */
+  /** Whether this node accepts the bootstrap token although other administrators exist. */
   readonly isRecovering: boolean;
   /**
    * Waits until this node has received all changes of users and roles that were made before the
@@ -89,9 +86,7 @@ export class AccessControl {
   #state: AccessState = openAccess;
   /** Owners of all tokens, by the token's SHA-256 in base64. */
   #owners = new Map<string, { readonly user: User; readonly token: Token }>();
-  /**
-   * Clients by their tokens, so that repeated requests need no hash. Contains no unknown tokens.
-   */
+  /** Clients by their valid tokens, so that repeated requests need no hash. */
   #clients = new Map<string, Principal>();
   /** The client of each login, or null if its claims match no user or several. */
   #logins = new WeakMap<Login, Principal | null>();

@@ -13,9 +13,7 @@ export interface AuditOutput {
   readonly flush: () => Promise<void>;
 }
 
-/**
- * Appends lines to a file. The file is opened for each write, so it can be rotated by renaming it.
- */
+/** Appends lines to a file. It reopens the file for each write, so renaming rotates it. */
 export class AuditFile implements AuditOutput {
   readonly #path: string;
   readonly #lost: LostLines;

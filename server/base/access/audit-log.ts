@@ -43,9 +43,7 @@ const denialsMax = 10;
  * all further addresses. A cluster has a limited number of users.
  */
 const sourcesMax = 100;
-/**
- * Maximum number of targets that are written for one operation. A transaction can have thousands.
- */
+/** Maximum number of targets logged for one operation. A transaction can have thousands. */
 const targetsMax = 20;
 
 /** The denials of one user at one address in the current second. */

@@ -91,9 +91,7 @@ export function authorizeWatch(principal: Principal, filter: WatchFilter): Denia
   );
 }
 
-/**
- * Returns the permission that a client lacks to read metrics or to administer the cluster, or null.
- */
+/** Returns the permission that a client lacks for metrics or administration, or null. */
 export function authorizeCluster(
   principal: Principal,
   permission: "metrics" | "admin",

@@ -4,10 +4,7 @@ import type { Query } from "../../../storage/commands/queries.ts";
 import type { WatchFilter } from "../api/service.ts";
 import { prefixOfRange } from "./authorize.ts";
 
-/**
- * The object of an operation: one key or lock, all keys or locks with a prefix, or the path of a
- * request.
- */
+/** What an operation acts on: a key or lock, all those with a prefix, or a request's path. */
 export interface AccessTarget {
   readonly type: "key" | "prefix" | "path";
   readonly name: Uint8Array;

@@ -105,9 +105,7 @@ export interface ServiceErrorOptions {
   readonly cause?: unknown;
   readonly shard?: ShardId;
   readonly leader?: NodeId | null;
-  /**
-   * Time after which the client may try again. Becomes Retry-After, rounded up to whole seconds.
-   */
+  /** Time after which the client may try again. Retry-After rounds it up to seconds. */
   readonly retryAfterMs?: number;
   /** The key whose condition has failed. Null if it does not exist. */
   readonly current?: KeyMetadata | null;
@@ -136,16 +134,10 @@ export class ServiceError extends Error {
   }
 }
 
-/**
- * The parts of a `ServiceError` that its answer contains. An object without a stack is created in a
- * fraction of the time.
- */
+/** The part of a `ServiceError` that clients get. Without a stack, it is cheap to create. */
 export type ErrorAnswer = Pick<ServiceError, "code" | "message" | "options">;
 
-/**
- * Converts any exception to the error that the client gets. The details of unexpected exceptions
- * appear only in the log.
- */
+/** Converts any exception to the client's error. Only the log gets the details of a bug. */
 export function errorForClient(thrown: unknown): ServiceError {
   const detail = "the log of this node has the reason: search it for the id of this request";
   return thrown instanceof ServiceError

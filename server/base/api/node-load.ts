@@ -7,10 +7,7 @@ import { decodeJson, shape } from "./json-shape.ts";
 export interface NodeLoad {
   /** Monotonic time since the process started. */
   readonly uptimeMs: number;
-  /**
-   * Time during which the event loop was busy. When it grows as fast as `uptimeMs`, the node cannot
-   * serve more requests.
-   */
+  /** Time for which the event loop was busy. A saturated node adds as much as to `uptimeMs`. */
   readonly loopBusyMs: number;
   /** Processor time of all threads of the process. */
   readonly processorMs: number;

@@ -10,10 +10,7 @@ export interface StopObjection {
 
 /** Whether some nodes can be stopped now. */
 export interface StopAnswer {
-  /**
-   * Shards that would lose their majority if the nodes were stopped together. Empty if the nodes
-   * can be stopped together.
-   */
+  /** The shards that would lose their majority. Empty if the nodes can be stopped together. */
   readonly objections: readonly StopObjection[];
   /** The given nodes that can each be stopped alone, while all other nodes keep running. */
   readonly alone: readonly NodeId[];
@@ -60,10 +57,7 @@ export interface ClusterOperations {
     deadlineMs: number,
     once?: KeyedChange,
   ): Promise<readonly Reconfiguration[]>;
-  /**
-   * Returns the reconfigurations that `vacateMachine` would start now, without ids. Changes
-   * nothing.
-   */
+  /** Returns what `vacateMachine` would start now, without ids. Changes nothing. */
   previewMachine(name: string, isRemoval: boolean): readonly Reconfiguration[];
   /** Like `undrain`, for all nodes of a machine. Resolves to the cancelled reconfigurations. */
   undrainMachine(
@@ -73,14 +67,9 @@ export interface ClusterOperations {
   ): Promise<readonly Reconfiguration[]>;
   /** Starts a reconfiguration for a change. Rejects if the change is impossible. */
   reshape(change: ShardChange, deadlineMs: number, once?: KeyedChange): Promise<Reconfiguration>;
-  /**
-   * Resolves to the reconfiguration that `reshape` would start now, with its plan. Changes nothing.
-   */
+  /** Resolves to what `reshape` would start now, with its plan. Changes nothing. */
   previewReshape(change: ShardChange): Promise<Reconfiguration>;
-  /**
-   * Returns whether nodes can be stopped together without any shard losing its majority. Rejects if
-   * a node does not exist.
-   */
+  /** Returns whether all shards keep a majority without these nodes. Rejects an unknown node. */
   canStop(nodes: readonly NodeId[]): Promise<StopAnswer>;
   /**
    * Lets a node have replicas again. Cancels the reconfiguration that drains or removes the node,

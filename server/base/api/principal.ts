@@ -1,9 +1,6 @@
 import { type Permission, permissions } from "../../../storage/access/access.ts";
 
-/**
- * The client of a request and its rights. The rights may be outdated: `AccessControl.renewed`
- * returns the current rights.
- */
+/** The client of a request, with rights that may be outdated; see `AccessControl.renewed`. */
 export interface Principal {
   /**
    * - `user`: has sent a token of a user, a JWT that matches its rule, or its certificate.

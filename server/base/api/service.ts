@@ -60,9 +60,7 @@ export interface ClusterService {
 
 /** Connects a request that may wait to its client. */
 export interface WaitSignals {
-  /**
-   * Called before the request starts to wait. If it throws, the request fails instead of waiting.
-   */
+  /** Called before the request starts to wait. If it throws, the request fails instead. */
   readonly beforeWait: () => void;
   /** Aborted when the client disconnects. */
   readonly gone: AbortSignal;
@@ -77,10 +75,7 @@ export interface LockRequest extends WaitSignals {
   /** Text that the client stores with the lock, for other clients to read. */
   readonly value: Uint8Array;
   readonly ttlMs: number;
-  /**
-   * The owner's current token, if the owner renews a lock that it holds. The token then stays the
-   * same.
-   */
+  /** The owner's current token, if it renews a lock. The token then stays the same. */
   readonly token: Revision | null;
   /** Maximum time to wait in the queue. Null: return at once if another owner holds the lock. */
   readonly waitMs: number | null;
@@ -110,7 +105,7 @@ export interface TakeRequest extends WaitSignals {
   readonly waitMs: number;
   readonly policy?: QueuePolicy | undefined;
   /** Moves a key that the request has claimed, and that has no attempt left, to its dead letter. */
-  readonly bury?: (taken: TakenKey) => Promise<void>;
+  readonly moveToDeadLetter?: (taken: TakenKey) => Promise<void>;
   /** Set if the request has an Idempotency-Key. */
   readonly choices?: Choices | null;
 }
@@ -150,10 +145,7 @@ export interface RequestContext {
   readonly principal: Principal;
   /** IP address from which the request has come. Left out for the node's own requests. */
   readonly client?: string;
-  /**
-   * Time on the monotonic clock (`performance.now()`) after which the client no longer needs an
-   * answer.
-   */
+  /** Time on the monotonic clock after which the client no longer needs an answer. */
   readonly deadlineMs: number;
   /** Aborted when the client disconnects. */
   readonly signal: AbortSignal | null;
@@ -267,9 +259,7 @@ export interface WatchRequest {
   readonly nextSlice?: () => Promise<void> | null;
 }
 
-/**
- * The items of a watch. The stream ends when the node stops.
- */
+/** The items of a watch. The stream ends when the node stops. */
 export type WatchStream = AsyncIterable<WatchItem>;
 
 /**
@@ -367,18 +357,12 @@ export interface ShardView {
   readonly local: {
     readonly role: "follower" | "preCandidate" | "candidate" | "leader";
     readonly term: number;
-    /**
-     * Index of the last entry that the leader has committed. This replica might not have received
-     * the entry yet.
-     */
+    /** Index of the last entry that the leader has committed, even if this replica lacks it. */
     readonly commitIndex: number;
     readonly appliedIndex: number;
     readonly revision: Revision;
     readonly digest: string;
-    /**
-     * Number of entries by which each follower is behind the leader. Empty if this node does not
-     * lead the shard.
-     */
+    /** Number of entries that each follower lacks. Empty unless this node leads the shard. */
     readonly lagEntries: Readonly<Record<string, number>>;
     /** Estimated size of the applied ones among these entries. Null if it is not known. */
     readonly lagBytes: Readonly<Record<string, number | null>>;

@@ -35,10 +35,7 @@ export interface WorkObserver {
   onProposal(result: "applied" | "refused" | "dropped" | "unknown", durationMs: number): void;
   /** This node sent a request to the node `peer`. `result` is `lost` if `peer` did not answer. */
   onForward(peer: NodeId, result: string): void;
-  /**
-   * The quorum check of a read has ended. `failure` is null if a quorum confirmed the leader,
-   * otherwise the reason.
-   */
+  /** The quorum check of a read has ended. `failure` is null if it has confirmed the leader. */
   onReadIndex(durationMs: number, failure: string | null): void;
   /** A request has reached a shard while one of its keys was moving, or had moved. */
   onWrongMap(): void;

@@ -35,7 +35,7 @@ const batchWritesMax = 256;
 export class Budget {
   readonly #limits: BudgetLimits;
   readonly #accounts = new Map<string, Account>();
-  /** The accounts with a waiter for which the node, not the owner, has no room. */
+  /** The accounts that wait because the node's limit is reached, not their own. */
   readonly #stalled = new Set<Account>();
   readonly #memory: Share;
   #connections: ConnectionCounts | null;
@@ -107,7 +107,7 @@ interface Pool {
   unused(account: Account): void;
 }
 
-/** Numbers of requests in progress. Those that may go on to wait are counted apart. */
+/** Numbers of requests in progress. Those that may go on to wait are counted separately. */
 export interface RequestCounts {
   short: number;
   waiting: number;
@@ -131,7 +131,7 @@ export class Account {
   restingBytes = 0;
   readonly #memory: Share;
   readonly #pool: Pool;
-  /** Waiters stand in the line of their kind, so none blocks another for which there is room. */
+  /** Each kind of waiter has its own queue, so none blocks another for which there is room. */
   readonly #lines = {
     passing: { small: new WaitQueue(), large: new WaitQueue() },
     lasting: { small: new WaitQueue(), large: new WaitQueue() },
@@ -191,7 +191,7 @@ export class Account {
     return null;
   }
 
-  /** Returns the error if held bytes may not become lasting, because a limit is full of such. */
+  /** Returns an error if watches and waits, the "lasting" use, have filled a limit; see `Share`. */
   lastingRefusal(bytes: number): ServiceError | null {
     if (!this.#memory.mayLast(bytes)) {
       return new ServiceError(
@@ -219,7 +219,7 @@ export class Account {
     return bytes > smallBytesMax ? large : small;
   }
 
-  /** Like `hold`, for a waiter. After false, its line advances when there may be room. */
+  /** Like `hold`, for a waiter. After false, its queue advances when there may be room. */
   take(bytes: number, isLasting = false): boolean {
     const part = partFor(bytes);
     const partOfHeadroom = isLasting ? 0 : part;

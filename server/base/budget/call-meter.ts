@@ -1,8 +1,8 @@
 import type { UserMeter } from "./usage.ts";
 
-/** Delay of a free call's error in a flood. Clients give a renewal at least 250 ms. */
+/** Delay of a free call's error during a flood of failures. Clients allow a renewal 250 ms. */
 const failureDelayMs = 200;
-/** Time that a take must have waited in vain to cost nothing. The clients wait longer. */
+/** A take that has waited this long without finding a job is free. The clients wait longer. */
 const idleMsMin = 5000;
 
 /**
@@ -19,7 +19,7 @@ export interface MeteredCall {
   meter: CallMeter | null;
   readonly isOpen: boolean;
   readonly closing: AbortSignal;
-  /** Frees the call's room for other calls. */
+  /** Releases the call's admission while it waits, so that other calls can use it. */
   stepAside(): void;
 }
 

@@ -97,8 +97,8 @@ export class ConnectionCounts {
   }
 
   /**
-   * Counts an open connection as lasting, and returns the function that undoes that. Returns an
-   * error if a limit is full of such connections.
+   * Counts an open connection as one with a watch or a wait, and returns the function that undoes
+   * that. Returns an error if such connections have filled a limit.
    */
   last(client: string): ServiceError | (() => void) {
     // The connection may have closed already.

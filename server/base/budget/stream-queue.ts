@@ -1,9 +1,9 @@
 import { pause, type Timers } from "../runtime/timers.ts";
 
-/** Longest time after which a waiter looks again, because its limit may have changed. */
-export const lookAgainMs = 250;
-/** Shortest time between two looks. Each look visits all waiting streams. */
-const lookMsMin = 10;
+/** Longest time until a waiter checks again, because its limit may have changed. */
+export const recheckMsMax = 250;
+/** Shortest time between two checks. Each check visits all waiting streams. */
+const recheckMsMin = 10;
 
 /** Lets the streams of one user continue one after the other, in the order of their arrival. */
 export class StreamQueue {
@@ -38,8 +38,8 @@ export class StreamQueue {
   async #serve(): Promise<void> {
     this.#isServing = true;
     while (this.#waiters.size > 0) {
-      const waitMs = Math.max(lookMsMin, Math.ceil(this.#waitMs()));
-      await pause(this.#timers, Math.min(lookAgainMs, waitMs));
+      const waitMs = Math.max(recheckMsMin, Math.ceil(this.#waitMs()));
+      await pause(this.#timers, Math.min(recheckMsMax, waitMs));
       let hasRoom = true;
       for (const [waiter, isOver] of this.#waiters) {
         hasRoom &&= this.#waitMs() === 0;

@@ -3,17 +3,16 @@ import { ServiceError } from "../api/errors.ts";
 import type { UsageCounts, UserUsage } from "../api/node-load.ts";
 import { pause, type Timers } from "../runtime/timers.ts";
 import { WaitQueue } from "./wait-queue.ts";
-import { lookAgainMs, StreamQueue } from "./stream-queue.ts";
+import { recheckMsMax, StreamQueue } from "./stream-queue.ts";
 
 /** The dependencies of `Usage`. */
 export interface UsageOptions {
   readonly access: { readonly state: AccessState };
-  /** Returns monotonic milliseconds. */
   readonly clock: () => number;
   readonly timers: Timers;
 }
 
-/** Interval of the samples. A rate covers the time since the last sample but one. */
+/** Interval of the samples. A rate covers the time since the second-to-last sample. */
 const sampleMs = 5000;
 /** Time for which a user counts as limited after its last limited request. */
 const limitedForMs = 60_000;
@@ -147,7 +146,7 @@ export class UserMeter {
   #advanceLater(): void {
     if (!this.#isWaking) {
       this.#isWaking = true;
-      this.#options.timers.after(Math.min(lookAgainMs, Math.ceil(this.#waitMs(1))), () => {
+      this.#options.timers.after(Math.min(recheckMsMax, Math.ceil(this.#waitMs(1))), () => {
         this.#isWaking = false;
         this.line.advance();
       });

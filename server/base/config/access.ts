@@ -12,9 +12,7 @@ import {
 
 const section = "Who may connect";
 
-/**
- * Settings that decide which nodes, clients and web pages this node accepts; see docs/security.md.
- */
+/** Settings that decide which nodes, clients and pages are accepted; see docs/security.md. */
 export const accessSettings = {
   tlsDir: optionalText({
     section,

@@ -89,10 +89,7 @@ export function parseAddresses(written: string): Parsed<readonly string[]> | nul
   return addresses.every(isAddress) ? { value: addresses } : null;
 }
 
-/**
- * Parses names of a node, separated by commas. `.example.com` includes all subdomains, and `*` is
- * every name.
- */
+/** Parses comma-separated host names. `.example.com` includes subdomains; `*` is every name. */
 export function parseNames(written: string): Parsed<readonly string[]> | null {
   const names = listOf(written).map((name) => name.toLowerCase());
   return names.every((name) => /^(?:\*|\.?[a-z0-9_-]+(?:\.[a-z0-9_-]+)*)$/.test(name))
@@ -100,10 +97,7 @@ export function parseNames(written: string): Parsed<readonly string[]> | null {
     : null;
 }
 
-/**
- * Parses origins of web pages, separated by commas. They must be written as browsers write them in
- * the `Origin` header.
- */
+/** Parses comma-separated origins, which must be spelled as in a browser's `Origin` header. */
 export function parseOrigins(written: string): Parsed<ReadonlySet<string>> | null {
   const origins = listOf(written);
   const isOrigin = (text: string) => /^https?:/.test(text) && URL.parse(text)?.origin === text;

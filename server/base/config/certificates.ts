@@ -7,10 +7,7 @@ import type { Config } from "./config.ts";
 import { blame } from "./paths.ts";
 import { idOfProcess } from "./processes.ts";
 
-/**
- * The certificates of a node. Both are the same object if the node uses one certificate for clients
- * and nodes.
- */
+/** The certificates for clients and for nodes. If they are one, both are the same object. */
 export interface Certificates {
   /** Null if clients use no TLS. */
   readonly forClients: CertificateFolder | null;

@@ -3,10 +3,7 @@ const MiB = 1024 * KiB;
 
 /** Limits that follow from `--memory-budget`. Sizes are in bytes. */
 export interface MemoryPlan {
-  /**
-   * Maximum size of the requests, answers and commands that the node holds for clients and other
-   * nodes.
-   */
+  /** Maximum size of the requests, answers and commands held for clients and other nodes. */
   readonly heldBytesMax: number;
   /** Maximum part of `heldBytesMax` for one client address or one other node. */
   readonly ownerBytesMax: number;
@@ -42,10 +39,7 @@ export interface MemoryPlan {
    * this size in addition; see `LogHolds`.
    */
   readonly logRetainedBytes: number;
-  /**
-   * Maximum size of the uncommitted log entries of one shard. When it is reached, the leader
-   * refuses further commands.
-   */
+  /** Maximum size of one shard's uncommitted entries. Its leader refuses further commands. */
   readonly uncommittedBytesMax: number;
   /** Maximum size of the log entries of one shard that are on their way to one follower. */
   readonly inflightBytesPerFollowerMax: number;
@@ -55,10 +49,7 @@ export interface MemoryPlan {
   readonly unstagedStateMax: number;
 }
 
-/**
- * The memory budget for which `planMemory` states its numbers. Other budgets scale them in
- * proportion.
- */
+/** The budget for which `planMemory` states its numbers. They scale with other budgets. */
 const planned = 1024 * MiB;
 
 /**

@@ -25,10 +25,7 @@ export interface Parsed<Value> {
   readonly value: Value;
 }
 
-/**
- * Settings by name. The setting `httpPort` has the flag `--http-port` and the variable
- * `FLOTILLA_HTTP_PORT`.
- */
+/** Settings by name. `httpPort` has the flag `--http-port` and `FLOTILLA_HTTP_PORT`. */
 export type SettingsTable = Readonly<Record<string, Setting<unknown>>>;
 
 /** The types of a table's values, by the name of the setting. */

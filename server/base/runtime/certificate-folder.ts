@@ -44,9 +44,7 @@ export class CertificateFolder {
     this.#current = current;
   }
 
-  /**
-   * Reads the folder. If the folder cannot be used, rejects with a message that contains its path.
-   */
+  /** Reads the folder. If it is unusable, rejects with a message that has its path. */
   static async open(options: CertificateFolderOptions): Promise<CertificateFolder> {
     try {
       const files = await readFiles(options.path);

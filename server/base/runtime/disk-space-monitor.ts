@@ -13,10 +13,7 @@ export interface DiskSpaceMonitorOptions {
 
 /** Interval of the measurements while there is much free space. */
 const lookMs = 1000;
-/**
- * Minimum time between two compactions. It is also at least `restRatio` times the duration of a
- * compaction.
- */
+/** Minimum pause between compactions. It is also at least `restRatio` times their duration. */
 const compactMs = 5000;
 const restRatio = 10;
 

@@ -55,10 +55,7 @@ function readable(destination: DestinationStream): DestinationStream {
   return { write: (line) => destination.write(`${humanReadable(line)}\n`) };
 }
 
-/**
- * Returns a log line for people: time, level, node, message and details. An unexpected error is
- * followed by its stack.
- */
+/** Formats a line for people: time, level, node, message, details, and the stack of a bug. */
 function humanReadable(line: string): string {
   const { time, level, node, msg, error, ...fields } = JSON.parse(line) as Record<string, unknown>;
   const details = Object.entries(fields).map(([name, value]) => `  ${name}=${shown(value)}`);

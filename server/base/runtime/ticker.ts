@@ -45,10 +45,7 @@ export class Ticker {
     return Math.floor((clock() - this.#lastMs) / intervalMs);
   }
 
-  /**
-   * Schedules the next tick relative to the time at which the last tick was due, so that delays do
-   * not add up.
-   */
+  /** Schedules the next tick from when the last one was due, so that delays do not add up. */
   #plan(): void {
     const { intervalMs, clock, timers } = this.#options;
     const delayMs = Math.max(0, this.#lastMs + intervalMs - clock());

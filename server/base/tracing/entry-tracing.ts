@@ -38,10 +38,7 @@ export class EntryTracing {
     return this.#tracer.begin(name, kind, parent);
   }
 
-  /**
-   * Starts to trace an entry that this leader has put into its log, and asks the other members to
-   * trace it, too.
-   */
+  /** Starts to trace an entry that this leader has appended, here and on the other members. */
   logged(shard: ShardId, index: number, traceparent: string): void {
     const replica = this.#multiRaft().replica(shard);
     const commit = this.#tracer.begin("raft.commit", "internal", traceparent);
@@ -68,9 +65,7 @@ export class EntryTracing {
     return this.#open.size > 0;
   }
 
-  /**
-   * Ends the spans of a shard that are complete. Must be called after the shard has made progress.
-   */
+  /** Ends the complete spans of a shard. Call it after the shard has made progress. */
   progressed(shard: ShardId): void {
     const entries = this.#open.get(shard);
     if (entries === undefined) {

@@ -82,9 +82,7 @@ export class OtlpExporter {
     );
   }
 
-  /**
-   * Queues a span. If the queue is full because the collector is too slow, the SDK drops the span.
-   */
+  /** Queues a span. The SDK drops it if a slow collector has filled the queue. */
   export(span: FinishedSpan): void {
     const converted = readable(span, this.#resource, this.#settings);
     for (const processor of this.#processors) {
@@ -92,9 +90,7 @@ export class OtlpExporter {
     }
   }
 
-  /**
-   * Sends the queued spans and stops the exporter. Never rejects: `onResult` receives the failures.
-   */
+  /** Sends the queued spans and stops. Never rejects: `onResult` receives the failures. */
   async stop(): Promise<void> {
     await Promise.allSettled(this.#processors.map((processor) => processor.shutdown()));
   }

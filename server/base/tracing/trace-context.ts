@@ -41,10 +41,7 @@ export function formatTraceparent(context: TraceContext): string {
   return `00-${context.traceId}-${context.spanId}-${context.isSampled ? "01" : "00"}`;
 }
 
-/**
- * Returns a random id of hexadecimal digits. The id never consists of zeros only, because the
- * standard forbids it.
- */
+/** Returns a random hexadecimal id. It is never all zeros, which the standard forbids. */
 export function randomId(digits: 16 | 32, random: () => number): string {
   let id = "";
   while (id.length < digits) {

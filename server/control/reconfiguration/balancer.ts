@@ -6,6 +6,7 @@ import {
   type Reconfiguration,
   reconfigurationLimits,
   newReconfiguration,
+  nextId,
   type ReplicaMove,
 } from "../../../cluster/sharding/reconfiguration.ts";
 import { machineOf } from "../../../cluster/sharding/machines.ts";
@@ -16,6 +17,7 @@ import { type LeaderLoopOptions, BackgroundLoop } from "./replicas/background-lo
 import { idleCost } from "./shard-costs.ts";
 import { inSlices } from "./shards/time-slices.ts";
 import { GroupReports } from "./replicas/group-reports.ts";
+import { storing } from "./replicas/move-steps.ts";
 
 /** The dependencies of the balancer. */
 export interface BalancerOptions extends LeaderLoopOptions {
@@ -72,17 +74,16 @@ export class Balancer {
     const { map, clock } = this.#options;
     const current = map();
     const isEven = current === this.#balanced && clock() < this.#compareMs;
-    if (this.#loop.isDue && current !== null && !isEven && this.#isCalm(current)) {
+    if (this.#loop.isDue && current !== null && !isEven && this.#mayBalance(current)) {
       this.#loop.run(() => this.#balance(current));
     }
   }
 
   /**
    * Returns whether this leader may balance now. All nodes must be connected, and no other
-   * reconfiguration may run. Otherwise, the same replicas could move twice. Readers and their
-   * reconfigurations do not count.
+   * reconfiguration may run, or the same replicas could move twice. Readers do not count.
    */
-  #isCalm({ nodes, featureLevel }: ClusterMap): boolean {
+  #mayBalance({ nodes, featureLevel }: ClusterMap): boolean {
     const { clock, reconfigurations, leadsMeta, isConnected } = this.#options;
     const active = votingNodes({ nodes });
     const isOfReader = (reconfiguration: Reconfiguration): boolean =>
@@ -132,23 +133,10 @@ export class Balancer {
 
   async #start(map: ClusterMap, moves: readonly ReplicaMove[]): Promise<void> {
     const { reconfigurations, propose, log } = this.#options;
-    const reconfiguration = newReconfiguration(
-      (reconfigurations().at(-1)?.id ?? 0) + 1,
-      "balance",
-      null,
-      moves,
-    );
-    const outcome = await propose({
-      type: "job",
-      job: reconfiguration,
-      change: null,
-      ifEpoch: map.epoch,
-    });
+    const balance = newReconfiguration(nextId(reconfigurations()), "balance", null, moves);
+    const outcome = await propose(storing(balance, map));
     if (outcome.type === "changed") {
-      log.info(
-        { job: reconfiguration.id, moves: moves.length },
-        "moving replicas, to spread them evenly",
-      );
+      log.info({ job: balance.id, moves: moves.length }, "moving replicas, to spread them evenly");
     }
   }
 
@@ -164,8 +152,7 @@ export class Balancer {
       retired === true && voters.length < map.replicationFactor;
     const placed = { ...map, shards: map.shards.filter((it) => isInUse(it) || isShort(it)) };
     const steps = planBalance(placed, { weightOf, busy: new Set(), evensWeights });
-    // The number of moves of one reconfiguration is limited. The next reconfiguration makes the
-    // remaining moves.
+    // A reconfiguration has a limited number of moves. The next one makes the rest.
     return (await inSlices(steps, this.#options)).slice(0, reconfigurationLimits.moves);
   }
 }

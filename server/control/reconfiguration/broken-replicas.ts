@@ -5,10 +5,11 @@ import {
   type Reconfiguration,
   reconfigurationLimits,
   newReconfiguration,
+  nextId,
 } from "../../../cluster/sharding/reconfiguration.ts";
 import { NodeChooser } from "../../../cluster/sharding/replacement.ts";
 import type { NodeId, ShardId } from "../../../cluster/types.ts";
-import type { ReconfigurationCommand } from "./replicas/move-steps.ts";
+import { type ReconfigurationCommand, storing } from "./replicas/move-steps.ts";
 import type { GroupReports } from "./replicas/group-reports.ts";
 
 /** The dependencies of `BrokenReplicas`. */
@@ -19,9 +20,7 @@ export interface BrokenReplicasOptions {
   readonly patienceMs: number;
 }
 
-/**
- * Maximum number of repairs at a time, so that the table of reconfigurations has room for others.
- */
+/** Maximum number of repairs at a time, which leaves room for other reconfigurations. */
 const repairsMax = 8;
 
 /**
@@ -50,10 +49,7 @@ export class BrokenReplicas {
     return clock() - (this.#since.get(`${shard}/${id}`) ?? Infinity) > patienceMs;
   }
 
-  /**
-   * Returns the command that moves one broken replica, or null. Call it with each new set of
-   * reports.
-   */
+  /** Returns the command that moves one broken replica, or null. Call it for all new reports. */
   nextChange(
     map: ClusterMap,
     reconfigurations: readonly Reconfiguration[],
@@ -77,10 +73,7 @@ export class BrokenReplicas {
     return lost.length === 0 || isFull ? null : this.#move(map, reconfigurations, lost);
   }
 
-  /**
-   * Returns the reconfiguration for the first of these replicas that can move, and that no other
-   * reconfiguration moves.
-   */
+  /** Returns the repair of the first of these replicas that can move, and is not moving yet. */
   #move(
     map: ClusterMap,
     reconfigurations: readonly Reconfiguration[],
@@ -97,13 +90,7 @@ export class BrokenReplicas {
       const to = isMoved ? null : places.take(shard, id);
       if (to !== null) {
         const moves = [{ shard: shard.id, from: [id], to: [to] }];
-        const reconfiguration = newReconfiguration(
-          (reconfigurations.at(-1)?.id ?? 0) + 1,
-          "repair",
-          null,
-          moves,
-        );
-        return { type: "job", job: reconfiguration, change: null, ifEpoch: map.epoch };
+        return storing(newReconfiguration(nextId(reconfigurations), "repair", null, moves), map);
       }
     }
     return null;

@@ -4,12 +4,14 @@ import {
   type Reconfiguration,
   reconfigurationLimits,
   newReconfiguration,
+  nextId,
 } from "../../../cluster/sharding/reconfiguration.ts";
 import { machineOf } from "../../../cluster/sharding/machines.ts";
 import { isReader } from "../../../cluster/sharding/readers.ts";
 import type { NodeId } from "../../../cluster/types.ts";
 import type { MapCommand } from "../../../storage/commands/meta-commands.ts";
 import type { GroupReports } from "./replicas/group-reports.ts";
+import { storing } from "./replicas/move-steps.ts";
 
 /** The dependencies of `DeadNodeDetector`. */
 export interface DeadNodeDetectorOptions {
@@ -35,7 +37,7 @@ export class DeadNodeDetector {
   readonly #checkedBytes = new Map<NodeId, number>();
   /** Nodes other than readers that are dead according to the cluster map. */
   readonly #dead = new Set<NodeId>();
-  /** The last addition to this set: its time, and the machine of the node. */
+  /** When the latest node was declared dead, and its machine. */
   #declared = { atMs: -Infinity, machine: "" };
 
   constructor(options: DeadNodeDetectorOptions) {
@@ -106,7 +108,7 @@ export class DeadNodeDetector {
   ): MapCommand | null {
     const back = map.nodes.find((node) => this.#isBack(node));
     if (back !== undefined) {
-      return this.#welcome(back, map, reconfigurations);
+      return this.#reactivate(back, map, reconfigurations);
     }
     // An operator may have drained or undrained the node while it was dead.
     const needless = reconfigurations.find(
@@ -114,8 +116,7 @@ export class DeadNodeDetector {
         kind === "replace" && state === "running" && node !== null && this.ofNode(node) === 0,
     );
     if (needless !== undefined) {
-      const reconfiguration: Reconfiguration = { ...needless, state: "cancelling" };
-      return { type: "job", job: reconfiguration, change: null, ifEpoch: map.epoch };
+      return storing({ ...needless, state: "cancelling" }, map);
     }
     const silent = map.nodes.filter((node) => this.#isSilent(node, reconfigurations));
     const reader = silent.find(isReader);
@@ -131,12 +132,7 @@ export class DeadNodeDetector {
     const isLeaving = reconfigurations.some((it) => it.state === "running" && it.node === dead.id);
     return isLeaving
       ? { type: "change", change, ifEpoch: map.epoch }
-      : {
-          type: "job",
-          job: newReconfiguration((reconfigurations.at(-1)?.id ?? 0) + 1, "replace", dead.id, []),
-          change,
-          ifEpoch: map.epoch,
-        };
+      : storing(newReconfiguration(nextId(reconfigurations), "replace", dead.id, []), map, change);
   }
 
   #mustPause(node: NodeRecord, { nodes }: ClusterMap): boolean {
@@ -149,7 +145,7 @@ export class DeadNodeDetector {
   }
 
   /** Makes a dead node active again, and cancels the replacement of its replicas. */
-  #welcome(
+  #reactivate(
     node: NodeRecord,
     map: ClusterMap,
     reconfigurations: readonly Reconfiguration[],
@@ -160,12 +156,7 @@ export class DeadNodeDetector {
     const replacement = own.find(({ kind }) => kind === "replace");
     return replacement === undefined
       ? { type: "change", change, ifEpoch: map.epoch }
-      : {
-          type: "job",
-          job: { ...replacement, state: "cancelling" },
-          change,
-          ifEpoch: map.epoch,
-        };
+      : storing({ ...replacement, state: "cancelling" }, map, change);
   }
 
   /**
@@ -174,10 +165,8 @@ export class DeadNodeDetector {
    */
   #isSilent(node: NodeRecord, reconfigurations: readonly Reconfiguration[]): boolean {
     const { id, state } = node;
-    const isRemoved = (reconfiguration: Reconfiguration): boolean =>
-      reconfiguration.kind === "remove" &&
-      reconfiguration.state === "running" &&
-      reconfiguration.node === id;
+    const isRemoved = (it: Reconfiguration): boolean =>
+      it.kind === "remove" && it.state === "running" && it.node === id;
     const mayDie =
       state === "active" ||
       (state === "draining" && !isReader(node) && reconfigurations.some(isRemoved));

@@ -6,107 +6,74 @@ import {
 import { circle } from "../../../cluster/sharding/tokens.ts";
 import type { ClusterEvent } from "../../base/api/events.ts";
 
-/** A reconfiguration as this node last saw it. */
-interface Seen {
-  readonly reconfiguration: Reconfiguration;
-  readonly sinceMs: number;
-}
-
 /**
- * Reports the progress of reconfigurations as events. Every node does this, because every node
- * knows all reconfigurations. Reconfigurations that exist when the node starts are only reported
- * when they change.
+ * Reports the progress of reconfigurations as events, on every node. Those that exist when the node
+ * starts are reported only when they change.
  */
 export class ReconfigurationEvents {
   readonly #clock: () => number;
   readonly #onEvent: (event: ClusterEvent) => void;
-  #reconfigurations: readonly Reconfiguration[] | null = null;
-  #seen: ReadonlyMap<number, Seen> | null = null;
+  #last: readonly Reconfiguration[] | null = null;
+  /** When this node first saw each reconfiguration, by id. */
+  #sinceMs: ReadonlyMap<number, number> = new Map();
 
   constructor(clock: () => number, onEvent: (event: ClusterEvent) => void) {
     this.#clock = clock;
     this.#onEvent = onEvent;
   }
 
-  /**
-   * Reports how the reconfigurations have changed since the last call. The first call reports
-   * nothing.
-   */
+  /** Reports the changes since the last call. The first call reports nothing. */
   update(reconfigurations: readonly Reconfiguration[]): void {
-    if (reconfigurations === this.#reconfigurations) {
+    const before = this.#last;
+    if (reconfigurations === before) {
       return;
     }
-    this.#reconfigurations = reconfigurations;
+    this.#last = reconfigurations;
     const nowMs = this.#clock();
-    const before = this.#seen;
-    this.#seen = new Map(
-      reconfigurations.map((reconfiguration) => [
-        reconfiguration.id,
-        { reconfiguration, sinceMs: before?.get(reconfiguration.id)?.sinceMs ?? nowMs },
-      ]),
-    );
+    this.#sinceMs = new Map(reconfigurations.map(({ id }) => [id, this.#sinceMs.get(id) ?? nowMs]));
     if (before === null) {
       return;
     }
-    for (const reconfiguration of reconfigurations) {
-      const known = before.get(reconfiguration.id);
-      if (known?.reconfiguration !== reconfiguration) {
-        this.#compare(known ?? null, reconfiguration, nowMs);
+    for (const current of reconfigurations) {
+      const previous = before.find(({ id }) => id === current.id);
+      if (previous !== current) {
+        this.#compare(previous, current, nowMs);
       }
     }
   }
 
-  #compare(known: Seen | null, reconfiguration: Reconfiguration, nowMs: number): void {
-    const about = reconfiguration.node === null ? {} : { nodeId: reconfiguration.node };
-    const name = `job ${reconfiguration.id} (${reconfiguration.kind}${reconfiguration.node === null ? "" : ` ${reconfiguration.node}`})`;
-    if (known === null) {
-      this.#onEvent({
-        kind: "job_started",
-        detail: `${name} has started${reasonOf(reconfiguration)}`,
-        ...about,
-      });
+  #compare(previous: Reconfiguration | undefined, current: Reconfiguration, nowMs: number): void {
+    const { id, kind, node, moves, ring, waiting } = current;
+    const about = node === null ? {} : { nodeId: node };
+    const name = `job ${id} (${kind}${node === null ? "" : ` ${node}`})`;
+    if (previous === undefined) {
+      const detail = `${name} has started${reasonOf(current)}`;
+      this.#onEvent({ kind: "job_started", detail, ...about });
     }
-    const moved = reconfiguration.moves.filter(
-      (move, index) =>
-        move.state === "done" && known?.reconfiguration.moves[index]?.state === "moving",
-    );
-    for (const move of moved) {
-      this.#onEvent({ kind: "replica_moved", detail: describe(move), shard: move.shard });
+    for (const [index, move] of moves.entries()) {
+      if (move.state === "done" && previous?.moves[index]?.state === "moving") {
+        this.#onEvent({ kind: "replica_moved", detail: describe(move), shard: move.shard });
+      }
     }
-    for (const [index, { from, to, hashes, state }] of reconfiguration.ring?.transfers.entries() ??
-      []) {
-      if (state === "done" && known?.reconfiguration.ring?.transfers[index]?.state === "moving") {
+    for (const [index, { from, to, hashes, state }] of ring?.transfers.entries() ?? []) {
+      if (state === "done" && previous?.ring?.transfers[index]?.state === "moving") {
         const share = `${((100 * hashes) / circle).toPrecision(3)} % of the ring`;
         const detail = `shard ${from} has given ${share} to shard ${to}`;
         this.#onEvent({ kind: "arcs_moved", detail, shard: to });
       }
     }
-    if (
-      reconfiguration.waiting !== null &&
-      reconfiguration.waiting !== known?.reconfiguration.waiting
-    ) {
-      this.#onEvent({
-        kind: "job_waiting",
-        detail: `${name} waits: ${reconfiguration.waiting}`,
-        ...about,
-      });
+    if (waiting !== null && waiting !== previous?.waiting) {
+      this.#onEvent({ kind: "job_waiting", detail: `${name} waits: ${waiting}`, ...about });
     }
-    if (!isActive(reconfiguration)) {
-      const durationMs = nowMs - (known?.sinceMs ?? nowMs);
-      this.#onEvent({
-        kind: "job_ended",
-        detail: `${name} is ${reconfiguration.state}`,
-        durationMs,
-        ...about,
-      });
+    if (!isActive(current)) {
+      const detail = `${name} is ${current.state}`;
+      const durationMs = nowMs - (this.#sinceMs.get(id) ?? nowMs);
+      this.#onEvent({ kind: "job_ended", detail, durationMs, ...about });
     }
   }
 }
 
-/**
- * Returns why the cluster started a reconfiguration automatically, or what an operator has asked
- * for.
- */
+/** Returns why the cluster has started a change by itself, or what an operator has asked for. */
 function reasonOf({ kind, node, moves, ring, resize }: Reconfiguration): string {
   switch (kind) {
     case "replace":

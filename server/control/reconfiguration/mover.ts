@@ -21,7 +21,7 @@ import { GroupReports } from "./replicas/group-reports.ts";
 export interface MoverOptions extends LeaderLoopOptions, Pick<ArcRunnerOptions, "runArcMove"> {
   readonly alignment: Alignment;
   readonly reconfigurations: () => readonly Reconfiguration[];
-  /** Returns for how long other nodes have been silent. */
+  /** Tells for how long other nodes have been silent. */
   readonly deadNodes: DeadNodeDetector;
   readonly isConnected: (id: NodeId) => boolean;
   /** Time without a connection to a node after which its replicas are replaced. */
@@ -45,16 +45,13 @@ const pauseMaxMs = 2000;
 const brokenFactor = 12;
 /** Time without a connection to a node after which a move uses another node instead. */
 const patienceMaxMs = 60_000;
-/**
- * Time without a move that begins or ends after which a reconfiguration also names brief obstacles.
- */
+/** Brief obstacles are reported, too, if no move has begun or ended for this time. */
 const slowMs = 3000;
 
 /**
- * Carries out the reconfigurations. It runs on every node, and works only on the leader of the meta
- * shard. It stores each step in the meta shard and keeps nothing else, so the next leader
- * continues. A former leader may still send a step of its own. That step is refused, because the
- * state of the reconfiguration has changed.
+ * Carries out reconfigurations. It runs on every node, but works only on the leader of the meta
+ * shard. It stores each step there and keeps nothing else, so the next leader continues. A late
+ * step of a former leader is refused, because the stored state has changed.
  */
 export class Mover {
   readonly #options: MoverOptions;
@@ -71,10 +68,7 @@ export class Mover {
   #idleSteps = 0;
   /** Time at which the nodes are asked for reports again, if there is no other work. */
   #nextReportsMs = 0;
-  /**
-   * The states of the moves of each active reconfiguration, and the time since which they are
-   * unchanged.
-   */
+  /** By reconfiguration: the states of its moves, and since when they are unchanged. */
   #stages: ReadonlyMap<number, { readonly states: string; readonly sinceMs: number }> = new Map();
 
   constructor(options: MoverOptions) {
@@ -110,7 +104,7 @@ export class Mover {
       this.#stages = new Map();
       return;
     }
-    this.#options.alignment.pursue();
+    this.#options.alignment.ensureStarted();
     this.#runner.follow();
     if (!this.#loop.isDue || !this.#hasWork()) {
       return;

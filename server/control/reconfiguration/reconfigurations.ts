@@ -71,9 +71,7 @@ export class Reconfigurations {
   /** The map whose namespaces this node has reported last. */
   #reported: ClusterMap | null = null;
 
-  /**
-   * `onRemoved` is called when a reconfiguration removes this node, and no group needs it any more.
-   */
+  /** `onRemoved` is called when this node is being removed, and no group needs it any more. */
   constructor(core: NodeCore, archive: NamespaceArchive, onRemoved: () => void) {
     const options = optionsOf(core);
     this.#options = options;

@@ -31,9 +31,7 @@ export class ReplacedReplicas {
     this.#loop = new BackgroundLoop(options, "check old replicas");
   }
 
-  /**
-   * Asks about replicas that the cluster map does not assign to this node. Call this periodically.
-   */
+  /** Asks about local replicas that the map does not assign to this node. Call periodically. */
   check(): void {
     const { clock, map } = this.#options;
     const current = map();

@@ -6,6 +6,7 @@ import {
   type Reconfiguration,
   type ReconfigurationKind,
   newReconfiguration,
+  nextId,
 } from "../../../cluster/sharding/reconfiguration.ts";
 import { machineOf } from "../../../cluster/sharding/machines.ts";
 import { isReader } from "../../../cluster/sharding/readers.ts";
@@ -44,10 +45,7 @@ export interface ReconfigurationRequestsOptions {
   readonly propose: (command: MapCommand) => Promise<MetaOutcome>;
   /** Asks all nodes for their groups. */
   readonly ask: () => Promise<ReadonlyMap<NodeId, NodeReport>>;
-  /**
-   * Resolves when this node has the present map and reconfigurations, or has waited long enough for
-   * them.
-   */
+  /** Resolves when this node has caught up with the meta shard, or has waited long enough. */
   readonly catchUp: () => Promise<void>;
   readonly loads: () => Promise<LoadByNode>;
   /** Resolves to the sizes in bytes of the shards that have a replica on this node. */
@@ -79,16 +77,10 @@ type NodeStep = (
 
 const nothing: Decision<null> = { result: null, command: null };
 
-/**
- * Time after which a request whose command was `stale` reads the state again, unless the
- * reconfigurations change earlier.
- */
+/** Maximum wait before a request whose command was `stale` reads the state again. */
 const retryMs = 100;
 
-/**
- * Starts and cancels reconfigurations for clients. The mover of the meta shard's leader carries
- * them out.
- */
+/** Starts and cancels reconfigurations for clients. `Mover` carries them out. */
 export class ReconfigurationRequests implements ClusterOperations {
   readonly #options: ReconfigurationRequestsOptions;
   readonly #waiting = new Set<() => void>();
@@ -109,10 +101,7 @@ export class ReconfigurationRequests implements ClusterOperations {
     return findById(this.reconfigurations(), id);
   }
 
-  /**
-   * Resolves all promises of `reconfigurationsChanged`. Must be called when the reconfigurations
-   * have changed.
-   */
+  /** Must be called when the reconfigurations have changed. Wakes those who wait for that. */
   changed(): void {
     const waiting = [...this.#waiting];
     this.#waiting.clear();
@@ -171,10 +160,7 @@ export class ReconfigurationRequests implements ClusterOperations {
     return this.#forMachine(name, { deadlineMs, once }, [undraining]);
   }
 
-  /**
-   * Makes each step for all nodes of a machine before the next one. Resolves to their
-   * reconfigurations.
-   */
+  /** Makes each step for all nodes of a machine before the next step begins. */
   #forMachine(
     name: string,
     { deadlineMs, once }: RequestOptions,
@@ -243,8 +229,7 @@ export class ReconfigurationRequests implements ClusterOperations {
       await this.previewReshape(change);
     }
     const reconfiguration = await this.#storeReshape(change, deadlineMs, once);
-    // The client asks for the reconfiguration next, and this node may apply it later than the
-    // leader.
+    // The client will ask for it next, and this node may apply it later than the leader.
     while (
       nextId(this.reconfigurations()) <= reconfiguration.id &&
       this.#options.clock() < deadlineMs
@@ -325,10 +310,8 @@ export class ReconfigurationRequests implements ClusterOperations {
       }
       refuseLateCancel(map, reconfiguration);
       if (reconfiguration.resize !== undefined) {
-        const back = {
-          type: "setReplicationFactor",
-          replicationFactor: reconfiguration.resize.from,
-        } as const;
+        const replicationFactor = reconfiguration.resize.from;
+        const back = { type: "setReplicationFactor", replicationFactor } as const;
         return store({ ...reconfiguration, state: "cancelling" }, back, map);
       }
       // The node that the reconfiguration would have freed becomes active again, even if it is
@@ -404,9 +387,8 @@ export class ReconfigurationRequests implements ClusterOperations {
   }
 
   /**
-   * Calls `decide` with the cluster map and the reconfigurations that this node knows, and proposes
-   * the resulting command. If the map or the reconfigurations have changed in the meantime, repeats
-   * both steps.
+   * Calls `decide` with the state that this node knows, and proposes the resulting command. Repeats
+   * both if the state has changed in the meantime.
    */
   #decide<T>(
     { deadlineMs, once }: RequestOptions,
@@ -579,9 +561,7 @@ function store(
   };
 }
 
-/**
- * Throws if only one arc move of a reconfiguration is left, and it is past its point of no return.
- */
+/** Throws if only one arc move is left, and it is past its point of no return. */
 function refuseLateCancel(map: ClusterMap, { id, ring }: Reconfiguration): void {
   const attempt = ring?.attempt ?? null;
   const isLast = ring?.transfers.filter(isOpen).length === 1;
@@ -597,10 +577,6 @@ function findById(reconfigurations: readonly Reconfiguration[], id: number): Rec
     throw new ServiceError("no_such_job", `there is no job ${id}, or it ended long ago`);
   }
   return reconfiguration;
-}
-
-function nextId(reconfigurations: readonly Reconfiguration[]): number {
-  return (reconfigurations.at(-1)?.id ?? 0) + 1;
 }
 
 /** Returns the reconfiguration that drains or removes the node, if one is running. */

@@ -165,7 +165,7 @@ export class MajorityRecovery implements RecoveryService {
       throw new ServiceError("outcome_unknown", detail);
     }
     // The alignment goes on after the deadline, and the leader of the meta shard runs it too.
-    while (outcome !== "closed" && !this.#alignment.pursue()) {
+    while (outcome !== "closed" && !this.#alignment.ensureStarted()) {
       const detail = `the shards work again, but do not agree on their keys yet. Upgrade any node that runs 0.2.0, and ${repeat}`;
       await this.#nextRound(deadlineMs, detail);
     }

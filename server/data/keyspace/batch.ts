@@ -54,13 +54,13 @@ export interface BatchAnswer {
 }
 
 /** A get with its position in the batch. */
-interface Asked {
+interface IndexedGet {
   readonly at: number;
   readonly key: Uint8Array;
 }
 
 /** A get with its result or its error. */
-interface Found extends Asked {
+interface AnsweredGet extends IndexedGet {
   readonly found: LiveRecord | ServiceError;
 }
 
@@ -127,7 +127,7 @@ export class Batch {
     }
   }
 
-  #readAll(gets: readonly Asked[]): Promise<readonly Found[]> {
+  #readAll(gets: readonly IndexedGet[]): Promise<readonly AnsweredGet[]> {
     const shards = [...Map.groupBy(gets, ({ key }) => this.#gatekeeper.map.shardOf(key))];
     const reads = shards.map(([shard, asked]) => this.#read(shard, asked));
     return Promise.all(reads).then((found) => found.flat());
@@ -162,7 +162,7 @@ export class Batch {
     }
   }
 
-  async #read(shard: ShardId, asked: readonly Asked[]): Promise<readonly Found[]> {
+  async #read(shard: ShardId, asked: readonly IndexedGet[]): Promise<readonly AnsweredGet[]> {
     const keys = asked.map(({ key }) => key);
     const query = { type: "get_many", keys, bytesMax: this.#room } as const;
     try {
@@ -197,7 +197,7 @@ export class Batch {
     }
   }
 
-  #readResult({ key, found }: Found): BatchResult {
+  #readResult({ key, found }: AnsweredGet): BatchResult {
     const operation = { type: "get", key } as const;
     if (found instanceof ServiceError) {
       return { type: "failed", operation, error: found };

@@ -19,7 +19,7 @@ export interface CallLoad {
 }
 
 /**
- * The kinds of requests, which have different room. A `waiting` request may go on to wait, and a
+ * The kinds of requests, which have different limits. A `waiting` request may go on to wait, and a
  * `keeping` one renews or ends something that its client holds.
  */
 export type AdmissionKind = "short" | "waiting" | "keeping";
@@ -36,7 +36,7 @@ const roomOf = {
 
 /** Estimated memory of a request in progress. It covers a body and an answer of up to 8 KiB. */
 export const requestBytes = 16 * 1024;
-/** Part of a client's memory for its resting calls. All together may use one client's limit. */
+/** Share of a client's memory for idle calls. All clients together get one client's limit. */
 const restingPart = 0.625;
 const retryAfterMs = 1000;
 
@@ -49,7 +49,7 @@ export class CallLimits {
   readonly #limits: AdmissionLimits;
   readonly #budget: Budget;
   readonly #onRefused: (code: ErrorCode) => void;
-  /** The accounts whose requests wait. The one whose turn is next comes first. */
+  /** The accounts whose requests wait, in the order in which they get their turn. */
   readonly #awaited = new Set<Account>();
   readonly #requests: RequestCounts = { short: 0, waiting: 0 };
   #watchers = 0;

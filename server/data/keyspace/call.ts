@@ -25,7 +25,6 @@ const callIsOver = new DOMException("This operation was aborted", "AbortError");
 export interface ListenerParts {
   readonly callLimits: CallLimits;
   readonly usage?: Usage | undefined;
-  /** Returns monotonic milliseconds. */
   readonly clock: () => number;
   /** Ends the waits of calls. The default is the timers of the event loop. */
   readonly timers?: Timers;
@@ -78,7 +77,7 @@ export class Call {
    * Its duration then says nothing about the node.
    */
   isLasting = false;
-  /** Decides how much room `admit` has. It must not change afterwards. */
+  /** Decides which limits `admit` applies. It must not change afterwards. */
   admissionKind: AdmissionKind = "short";
   /** The client that has made the request. */
   principal: Principal = anyone;
@@ -126,18 +125,15 @@ export class Call {
     this.#holding = new Holding(account);
   }
 
-  /**
-   * Counts the call as in progress, before its body of `announcedBytes` is read. Returns an error
-   * when a limit is reached.
-   */
+  /** Admits the call before its body of `announcedBytes` is read, or returns an error. */
   admit(announcedBytes: number): ServiceError | null {
     const { callLimits } = this.#options;
     const kind = this.admissionKind;
     const refusal = callLimits.enter(this.#account, this.#holding, announcedBytes, kind);
     this.#isAdmitted = refusal === null;
     if (this.#isAdmitted && kind === "waiting") {
-      // A crowd of such calls must leave the headroom free. Without room, the call may still have
-      // its first attempt, and `becomeWatcher` refuses it afterwards.
+      // Many waiting calls must not use up the headroom. At the limit, the call still gets its
+      // first attempt, and `becomeWatcher` refuses it afterwards.
       this.#last();
     }
     return refusal;
@@ -177,20 +173,14 @@ export class Call {
     return user === null ? null : (this.#options.usage?.meterOf(user) ?? null);
   }
 
-  /**
-   * Counts `bytes` as memory that the node holds until the call is over. Returns an error when a
-   * limit is reached.
-   */
+  /** Counts `bytes` of memory until the call is over. Returns an error at a limit. */
   readonly hold = (bytes: number): ServiceError | null => this.#hold(this.#holding, bytes);
 
   #hold(holding: Holding, bytes: number): ServiceError | null {
     return this.#hasEnded ? null : this.#options.callLimits.hold(holding, bytes);
   }
 
-  /**
-   * Makes sure that at least `bytes` are counted for the finished answer. Returns an error if the
-   * answer must be discarded.
-   */
+  /** Counts at least `bytes` for the finished answer. After an error, it must be discarded. */
   countAnswer(bytes: number): ServiceError | null {
     return this.#hasEnded ? null : this.#options.callLimits.holdAnswer(this.#holding, bytes);
   }

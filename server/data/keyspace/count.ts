@@ -12,7 +12,7 @@ export interface CountPage extends RangeCount {
   readonly listing: Listing | null;
 }
 
-/** Keys and stored bytes that the shards pass for one page if their shares are equal. */
+/** Number of keys and of stored bytes that all shards together read for one page. */
 const pageKeys = 131_072;
 const pageBytes = 64 * 1024 * 1024;
 

@@ -100,7 +100,7 @@ export class DeletionLog {
   }
 }
 
-/** Returns whether an error leaves open if its operation was applied. */
+/** Returns whether an error leaves it unknown if its operation was applied. */
 export function isUnknown(error: unknown): boolean {
   return error instanceof ServiceError && error.code === "outcome_unknown";
 }

@@ -195,7 +195,7 @@ export class Gatekeeper {
     return value as QueryResultOf<Type>;
   }
 
-  /** Rejects if `execute` would refuse a command without asking a shard. Call when the node is ready. */
+  /** Rejects if `execute` would refuse a command at once. The node must be ready. */
   async check(command: Command, context: RequestContext): Promise<void> {
     if (this.#options.coordinate(command, false) === null) {
       routingKeyOf(this.map, command);
@@ -203,7 +203,7 @@ export class Gatekeeper {
     await this.checker.confirm(ruleOf(command), context);
   }
 
-  /** Rejects if the client may not run a query. Call when the node is ready. */
+  /** Rejects if the client may not run a query. The node must be ready. */
   async checkQuery(query: Query, context: RequestContext): Promise<void> {
     await this.checker.confirm(ruleOf(query), context);
   }

@@ -70,7 +70,7 @@ export class KeyDeletions {
           const served = this.#call.saw(servedOf(answer));
           const { result, replayed } = successOf("delete", served).value;
           deleted += Number(result.deleted);
-          // In doubt a key counts twice, because the audit log must not miss it.
+          // If in doubt, count a key twice, because the audit log must not miss it.
           const isEarlier = replayed && idempotency !== null && served.isResent !== true;
           earlier += Number(result.deleted && isEarlier);
         } catch (error) {

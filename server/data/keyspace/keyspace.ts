@@ -92,13 +92,12 @@ export class Keyspace {
   readonly callLimits: CallLimits;
   /** Ends open calls whose clients have lost their rights. */
   readonly rightsMonitor: RightsMonitor;
-  /** Records deletions by prefix. */
   readonly deletions: DeletionLog;
   /** Uploads and downloads values that are too large for one command. */
   readonly large: LargeValues;
   /** Checks and records the operations of namespaces and queues. */
   readonly checks: Pick<Gatekeeper, "map" | "readiness" | "checker" | "check">;
-  /** Recognises the watch ids of states that an old copy has undone. */
+  /** Recognises watch ids that were issued before a data directory was replaced by an old copy. */
   readonly ids: IdIssuer;
   readonly #usage: Usage | undefined;
   readonly #router: KeyspaceOptions["router"];

@@ -116,10 +116,7 @@ export function isHeaderValue(text: string): boolean {
   return /^(?![\t ])[\t\x20-\x7e\x80-\xff]+(?<![\t ])$/.test(text);
 }
 
-/**
- * Throws if the value of a lock is too large. The state machine checks the size again, but refusing
- * here saves a log entry.
- */
+/** Throws if a lock's value is too large. The shard checks again, but this saves a log entry. */
 export function checkLockValue({ length }: Uint8Array): void {
   if (length > lockValueBytesMax) {
     const detail = `the value of the lock has ${length} bytes; locks take up to`;

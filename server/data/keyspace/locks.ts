@@ -48,9 +48,7 @@ export interface LockListRequest {
 export interface LockPage {
   readonly locks: readonly NamedLock[];
   readonly more: boolean;
-  /**
-   * The `start` of the next page. Null if there is none, or if some nodes cannot continue lists.
-   */
+  /** The `start` of the next page. Null at the end, or if some nodes cannot continue lists. */
   readonly next: Uint8Array | null;
 }
 

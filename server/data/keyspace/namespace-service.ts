@@ -12,7 +12,7 @@ import type { ShardId } from "../../../cluster/types.ts";
 import type { Call } from "./call.ts";
 import type { GateCommand } from "../../../storage/commands/closure.ts";
 
-/** The part of a call that a restore has, too. */
+/** The part of a `Call` that a restore can provide, too. */
 export type StepCall = Pick<Call, "step" | "timeoutMs" | "isOpen">;
 
 /** An answer, with the revision that the namespace had then. */

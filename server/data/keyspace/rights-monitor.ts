@@ -8,9 +8,7 @@ import { isSuspended, recheckMs, suspended } from "../../base/access/revocation-
 
 /** The right of a client to keep a request open: a watch, a long poll, a wait or a stream. */
 export interface MonitoredGrant {
-  /**
-   * Aborted when the client has lost the right. The reason is the `ServiceError` for the client.
-   */
+  /** Aborted when the client has lost the right. The reason is a `ServiceError` for it. */
   readonly lost: AbortSignal;
   /** Must be called when the request is over. */
   end(): void;

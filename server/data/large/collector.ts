@@ -33,7 +33,7 @@ interface UploadObservation {
   readonly sinceMs: number;
 }
 
-/** The progress in one shard. It ends with the leadership, so a new leader restarts all times. */
+/** The collector's state for one shard. A new leader starts anew, so all timers restart. */
 interface ShardSweep {
   seen: ReadonlyMap<string, UploadObservation>;
   /** `Uploads.writes` when the table was last found empty. */
@@ -89,7 +89,7 @@ export class ChunkCollector {
         progress.emptyAt !== tables.uploads.writes ||
         nowMs - progress.lookedMs >= limits.retiredMs
       ) {
-        this.#start(shard, progress, "look", () => this.#look(shard, tables, progress));
+        this.#start(shard, progress, "look", () => this.#expireUploads(shard, tables, progress));
       }
       if (nowMs - progress.sweptMs >= limits.sweepMs) {
         this.#start(shard, progress, "sweep", () => this.#sweep(shard, tables, progress));
@@ -111,8 +111,12 @@ export class ChunkCollector {
     }
   }
 
-  /** Lets uploads expire that nobody has kept, and begins to delete garbage. */
-  async #look(shard: ShardId, { uploads }: LargeTables, progress: ShardSweep): Promise<void> {
+  /** Expires the uploads that nobody has renewed, and begins to delete unused chunks. */
+  async #expireUploads(
+    shard: ShardId,
+    { uploads }: LargeTables,
+    progress: ShardSweep,
+  ): Promise<void> {
     const { shardOf, cleanup, limits, isNeeded, clock } = this.#options;
     const { writes } = uploads;
     const all = await uploads.list(uploadsMax);
@@ -170,7 +174,7 @@ export class ChunkCollector {
     return isGone;
   }
 
-  /** Deletes some chunks whose home has forgotten them: they have arrived after their deletion. */
+  /** Deletes chunks that arrived after their upload had been deleted on its home shard. */
   async #sweep(shard: ShardId, { chunks }: LargeTables, progress: ShardSweep): Promise<void> {
     const { shardOf, cleanup, work, clock } = this.#options;
     progress.sweptMs = clock();

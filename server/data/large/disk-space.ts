@@ -30,7 +30,7 @@ export function checkDiskSpace(bytes: number, loads: LoadByNode, table: RoutingT
 /** The space on one disk, in bytes. */
 export interface DiskCapacity {
   readonly nodes: readonly NodeId[];
-  /** The nodes, for a message. */
+  /** The names of the nodes on this disk, for an error message. */
   readonly name: string;
   /** The space that the nodes need together. */
   readonly needed: number;

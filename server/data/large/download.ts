@@ -2,10 +2,16 @@ import { bytesOfChunk } from "../../../storage/commands/large-manifest.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import type { HeldPart, RequestContext } from "../../base/api/service.ts";
 import type { Call } from "../keyspace/call.ts";
-import { clientGone, keepsPerLife, withRetries, repeat, type TransferOptions } from "./retries.ts";
+import {
+  clientGone,
+  renewalsPerLifetime,
+  withRetries,
+  repeat,
+  type TransferOptions,
+} from "./retries.ts";
 import type { DownloadRequest } from "../keyspace/large-values.ts";
 
-/** A chunk that is being read. The promise never rejects, because nobody may wait for it. */
+/** A chunk that is being read. The promise never rejects, because it may never be awaited. */
 interface Reading {
   readonly part: HeldPart;
   readonly chunk: Promise<Uint8Array | { readonly error: unknown }>;
@@ -30,7 +36,7 @@ export class Download {
     const { chunkBytes } = large;
     const chunks = start < end ? Math.ceil(end / chunkBytes) : 0;
     const first = Math.floor(start / chunkBytes);
-    const keeping = repeat(timers, limits.retiredMs / keepsPerLife, async () =>
+    const keeping = repeat(timers, limits.retiredMs / renewalsPerLifetime, async () =>
       // The consumer may have left without closing this generator.
       this.#call.isOpen ? this.#keep() : keeping.cancel(),
     );
@@ -70,7 +76,7 @@ export class Download {
     }
   }
 
-  /** Restarts the time of the chunks if the key has been overwritten. */
+  /** Renews the chunks' lifetime, so that they stay even if the key is overwritten. */
   async #keep(): Promise<void> {
     const { cleanup } = this.#options;
     const name = { key: this.#request.key, id: this.#request.large.id };

@@ -6,15 +6,15 @@ export interface LargeLimits {
   readonly chunksInFlight: number;
   /** Number of chunks that all uploads of a node have in flight. Small writes wait behind them. */
   readonly nodeChunksInFlight: number;
-  /** Time after which a chunk without an answer no longer counts among those. */
+  /** Time after which an unanswered chunk no longer counts toward `nodeChunksInFlight`. */
   readonly slotMs: number;
   /** Number of chunks that an upload of unknown size reserves at first. */
   readonly reservedChunks: number;
-  /** Time after which an open upload expires, unless its node keeps it. */
+  /** Time after which an open upload expires, unless its node renews it. */
   readonly openMs: number;
-  /** Time for which the chunks of a replaced value stay, unless a reader keeps them. */
+  /** Time for which the chunks of a replaced value stay, unless a reader renews them. */
   readonly retiredMs: number;
-  /** Time between two looks of a leader at the uploads of its shard. */
+  /** Interval at which a leader checks the uploads of its shard. */
   readonly collectMs: number;
   /** Time between two steps of the sweep for stray chunks. */
   readonly sweepMs: number;

@@ -25,7 +25,7 @@ export interface TransferOptions {
 }
 
 /** Errors that a later attempt may not have, for example because a new leader is elected. */
-const passing: ReadonlySet<ErrorCode> = new Set([
+const transientCodes: ReadonlySet<ErrorCode> = new Set([
   "no_leader",
   "outcome_unknown",
   "key_moving",
@@ -53,7 +53,8 @@ export async function withRetries<T>(
     try {
       return await step({ ...call.step(), hold: part.hold });
     } catch (error) {
-      const mayPass = error instanceof ServiceError && passing.has(error.code) && !isOfHalt(error);
+      const mayPass =
+        error instanceof ServiceError && transientCodes.has(error.code) && !isOfHalt(error);
       if (!mayPass || clock() + pauseMs >= endMs || !call.isOpen || call.closing.aborted) {
         throw error;
       }
@@ -103,8 +104,8 @@ export function repeat(timers: Timers, intervalMs: number, task: () => Promise<v
   };
 }
 
-/** Number of times that a transfer keeps its upload before that would expire. */
-export const keepsPerLife = 6;
+/** Number of times that a transfer renews its upload within one lifetime of that upload. */
+export const renewalsPerLifetime = 6;
 
 /** Returns the error of a transfer whose client has disconnected. */
 export function clientGone(): ServiceError {

@@ -12,7 +12,7 @@ import { ServiceError } from "../../base/api/errors.ts";
 import { ownContext, type RequestContext } from "../../base/api/service.ts";
 import type { Router } from "../../routing/router.ts";
 
-/** Time that each request gets. */
+/** Timeout of each request. */
 const requestMs = 10_000;
 const linearizable = { type: "linearizable" } as const;
 
@@ -48,12 +48,12 @@ export class UploadCleanup {
     });
   }
 
-  /** Asks the home of an upload for its present stage. */
+  /** Asks the upload's home shard, which has its key, for the stage of the upload. */
   stageOf({ key, id }: UploadName): Promise<UploadStage | null> {
     return this.#run(async (context) => {
       const query = { type: "upload", key, id } as const;
       const { value, shard } = await this.#router.query(key, query, linearizable, context);
-      // A home that has gone back before a move may still get the key again from the donor.
+      // A home shard that a recovery took back to before an arc move may still receive the key.
       const isBehind = (value.lastMove ?? 0) < this.#lastMoveOf(shard);
       return value.type === "upload" && !isBehind ? value.stage : null;
     });

@@ -10,7 +10,7 @@ import { successOf, uploadExpired } from "../keyspace/results.ts";
 import {
   clientGone,
   inSlot,
-  keepsPerLife,
+  renewalsPerLifetime,
   withRetries,
   repeat,
   type TransferOptions,
@@ -28,14 +28,14 @@ export class Upload {
   readonly #key: Uint8Array;
   /** Counts the memory of the steps that are no chunks. */
   readonly #part: HeldPart;
-  /** A recovery may lose acknowledged chunks, so an upload does not continue in another era. */
+  /** Changes with each recovery. An upload then fails, because acknowledged chunks may be lost. */
   readonly #era: number;
   #id = "";
   #reserved: number;
   #sent = 0;
   /** Whether the key has got this value. Null while that is unknown, or only the caller knows. */
   #isLive: boolean | null = null;
-  /** The first error of a step that has run beside the reading of the body. */
+  /** The first error of a step that ran in the background while the body was being read. */
   #failure: { readonly error: unknown } | null = null;
 
   constructor(options: TransferOptions, request: UploadRequest, call: Call) {
@@ -73,7 +73,7 @@ export class Upload {
       return { type: "upload_begin", key, id: this.#id, chunks: this.#reserved };
     });
     const id = this.#id;
-    const keeping = repeat(timers, limits.openMs / keepsPerLife, () => this.#keep());
+    const keeping = repeat(timers, limits.openMs / renewalsPerLifetime, () => this.#keep());
     try {
       const large = await this.#sendChunks().catch((error: unknown) => {
         throw notApplied(error);
@@ -86,7 +86,8 @@ export class Upload {
     } finally {
       keeping.cancel();
       if (this.#isLive !== true) {
-        // This is safe after an unknown outcome, too: home ignores it once the value is live.
+        // This is safe after an unknown outcome, too: the shard ignores it once the value is
+        // stored.
         void cleanup.send({ type: "upload_abort", key, id, chunks: this.#sent });
       }
     }
@@ -108,7 +109,7 @@ export class Upload {
         }
         digest.update(bytes);
         if (idle.length === 0) {
-          // Any chunk makes room, so that one slow shard does not hold up the others.
+          // Wait for any chunk, not the oldest, so that one slow shard does not hold up the others.
           await Promise.race(sending);
         }
         await this.#reserve();
@@ -171,7 +172,7 @@ export class Upload {
     }
   }
 
-  /** Tells home about the next chunks before they are sent, so that it can delete all of them. */
+  /** Announces the next chunks to the home shard first, so that it can later delete them all. */
   async #reserve(): Promise<void> {
     if (this.#sent < this.#reserved) {
       return;
@@ -191,7 +192,7 @@ export class Upload {
     await this.#sendKeep(this.#reserved);
   }
 
-  /** Resolves to whether home has answered. */
+  /** Renews the upload. Resolves to whether its home shard has answered. */
   async #sendKeep(chunks: number): Promise<boolean> {
     const command = { type: "upload_keep", key: this.#key, id: this.#id, chunks } as const;
     const result = await this.#options.cleanup.send(command);
@@ -210,7 +211,7 @@ export class Upload {
           throw refusal;
         }
         const { gatekeeper } = this.#options;
-        // The time of a chunk's step begins with its slot.
+        // The timeout of a chunk starts when it gets its slot.
         const sending =
           command.type === "chunk_put"
             ? inSlot(this.#options, () =>

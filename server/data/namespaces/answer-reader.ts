@@ -6,7 +6,7 @@ import type { Call, WaitingPart } from "../keyspace/call.ts";
 import type { ListForm, ListKind, LongList } from "../keyspace/namespace-service.ts";
 import type { RequiredState, NamespaceShard } from "./namespace-shard.ts";
 
-/** The request for which a `AnswerPageReader` works. */
+/** The request whose answer is being read. */
 export interface ReadingOptions {
   readonly shard: NamespaceShard;
   readonly call: Call;
@@ -36,7 +36,7 @@ const sortBytesMax = 16 * MiB;
 /** Memory for a sort that the memory of a page covers. */
 const sortBytesMin = MiB / 4;
 
-/** Unwinds a reading that must wait for memory, so that it holds no page meanwhile. */
+/** Aborts a read that must wait for memory, so that it holds no page while it waits. */
 class MustWaitForMemory extends Error {
   readonly room: Promise<void>;
 
@@ -60,7 +60,7 @@ export class AnswerPageReader {
   #keptBytes = 0;
   #plainBytes = 0;
   #kept: Map<RereadablePages, Uint8Array[]> | null = null;
-  /** Whether the long lists are not kept. */
+  /** Whether long lists are only measured now, and read again when they are sent. */
   #readsTwice = false;
   /** Whether `run` has ended, so that nothing can be repeated after a wait. */
   #isMeasured = false;
@@ -163,7 +163,7 @@ export class AnswerPageReader {
     return true;
   }
 
-  /** Keeps a piece, or gives up all of them. Returns its size. */
+  /** Keeps a piece in memory, or drops all pieces if it does not fit. Returns its size. */
   #keep(source: RereadablePages, piece: Uint8Array, { keptBytesMax }: ListForm): number {
     this.#keptBytes += piece.length;
     if (this.#keptBytes <= keptBytesMax && this.#holdSpare(piece.length)) {

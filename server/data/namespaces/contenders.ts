@@ -41,12 +41,12 @@ const keyIsPut = "the key of the contender is stored";
 /** The keys `NAME/LEASE` of one lock or election. The oldest key holds the lock, or leads. */
 export class Contenders {
   readonly #range: NamespaceRange;
-  readonly #contest: ContenderCall;
+  readonly #contender: ContenderCall;
 
-  constructor(contest: ContenderCall, name: Uint8Array) {
+  constructor(contender: ContenderCall, name: Uint8Array) {
     const start = Buffer.concat([name, Buffer.from("/")]);
     this.#range = { start, end: endOfPrefix(start) };
-    this.#contest = contest;
+    this.#contender = contender;
   }
 
   /** Resolves to the oldest key at a revision. 0 stands for the present. */
@@ -60,7 +60,7 @@ export class Contenders {
    * Resolves to null if the key disappears, for example with its lease.
    */
   async win(lease: bigint, value: Uint8Array): Promise<Won | null> {
-    const { namespace, call } = this.#contest;
+    const { namespace, call } = this.#contender;
     if (lease !== 0n) {
       return this.#win(lease, value);
     }
@@ -72,18 +72,18 @@ export class Contenders {
   }
 
   async #win(id: bigint, value: Uint8Array): Promise<Won | null> {
-    const { call } = this.#contest;
+    const { call } = this.#contender;
     const key = Buffer.concat([this.#range.start, Buffer.from(id.toString(16))]);
     const put = { type: "put", key, value, lease: id, wantPrevious: false } as const;
-    // The last read refuses a client that may not see its rivals, before it has a key.
+    // The last read fails, before the key is written, if the client may not see other contenders.
     const [joined, own] = await this.#runAll(put, read(rangeOfKey(key)), read(this.#range));
     if (own === undefined) {
       return null;
     }
     // The call ends before its key is removed. A lost right keeps its error, which clients expect.
     const fail = (error: unknown): void =>
-      this.#contest.fail(isUnavailable(error) ? afterWrite(keyIsPut, error) : error);
-    const changes = new ChangeWait({ ...this.#contest, fail });
+      this.#contender.fail(isUnavailable(error) ? afterWrite(keyIsPut, error) : error);
+    const changes = new ChangeWait({ ...this.#contender, fail });
     let mustLeave = own.createRevision === joined;
     try {
       for (;;) {
@@ -104,7 +104,7 @@ export class Contenders {
         await changes.next([rangeOfKey(ahead.key), rangeOfKey(key)], revision, false);
       }
     } catch (error) {
-      // Leaving does not bring back the key that an earlier call had put.
+      // Removing the key does not restore the value that an earlier call had put.
       throw own.createRevision === joined ? error : afterWrite(keyIsPut, error);
     } finally {
       changes.close();
@@ -122,9 +122,9 @@ export class Contenders {
     report: (kv: KeyValue, revision: number) => void,
     room: () => Promise<void> | null,
   ): Promise<void> {
-    const changes = new ChangeWait(this.#contest);
+    const changes = new ChangeWait(this.#contender);
     try {
-      for (let at = 0, sent = 0; this.#contest.call.isOpen; await room()) {
+      for (let at = 0, sent = 0; this.#contender.call.isOpen; await room()) {
         const { kv, revision } = await this.first(at).catch((error: unknown) => {
           if (error instanceof Refused && error.reason === "compacted") {
             return this.first(0);
@@ -154,7 +154,7 @@ export class Contenders {
 
   /** Takes a change back as the node, because the client may have lost its rights. */
   async #undo(changed: string, undo: () => Promise<unknown>): Promise<void> {
-    const { call } = this.#contest;
+    const { call } = this.#contender;
     call.principal = nodeItself;
     call.timeoutMs = leaveMs;
     await undo().catch((error: unknown) => {
@@ -177,7 +177,7 @@ export class Contenders {
   }
 
   #run(request: KeyRequest): Promise<KeyAnswer> {
-    const { namespace, call } = this.#contest;
+    const { namespace, call } = this.#contender;
     // A call may last for months, so it must not keep the memory of its earlier reads.
     call.beginPhase();
     return namespace.run(request, call);
@@ -186,13 +186,13 @@ export class Contenders {
 
 /** Lets a call wait for changes of keys. From its first wait on, the call counts as a watcher. */
 class ChangeWait {
-  readonly #contest: ContenderCall;
+  readonly #contender: ContenderCall;
   #watches: WatchSet | null = null;
   #lastId = 0n;
   #waiting: { readonly afterId: bigint; readonly wake: (revision: number) => void } | null = null;
 
-  constructor(contest: ContenderCall) {
-    this.#contest = contest;
+  constructor(contender: ContenderCall) {
+    this.#contender = contender;
   }
 
   /**
@@ -204,7 +204,7 @@ class ChangeWait {
     revision: number,
     wantsPuts: boolean,
   ): Promise<number> {
-    const { namespace, call, fail } = this.#contest;
+    const { namespace, call, fail } = this.#contender;
     const { gone } = call;
     const { promise, resolve: wake } = Promise.withResolvers<number>();
     const onGone = (): void => wake(0);

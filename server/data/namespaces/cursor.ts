@@ -9,7 +9,7 @@ import {
   type WantedEvents,
 } from "./revisions.ts";
 
-/** Events of a watcher's range. A watcher reads its part of a large revision by itself. */
+/** Events in a watcher's range. Of a large revision, it gets only the part that it must read. */
 export type EventOffer = {
   /** The same for all watchers that get an offer from one read, and otherwise different. */
   readonly read: symbol;
@@ -29,7 +29,7 @@ export interface FeedWatcher extends WantedEvents, HasKeyRange {
   take(offer: EventOffer): boolean;
   /** Called when the watcher has caught up. */
   arrive(): void;
-  /** Called when a sweep has passed the watcher, or its position was skipped. It must leave. */
+  /** Called when the watcher's position was compacted or skipped. It must then leave. */
   expire(compacted: number, revision: number): void;
   /** Called when no events can be read any more. The watcher must leave. */
   fail(error: unknown): void;

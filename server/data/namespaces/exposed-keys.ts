@@ -26,9 +26,9 @@ const intervalMs = 5000;
 const root = Buffer.from(namespacesPrefix);
 
 /**
- * Looks for native keys that a grant for a namespace opens, too. Each node reads only the shards
- * that it leads, so this costs no message. Without keys below `namespaces/`, a shard costs one
- * empty scan.
+ * Looks for native keys that a grant for a namespace also gives access to. Each node reads only the
+ * shards that it leads, so this costs no message. A shard without keys below `namespaces/` costs
+ * one empty scan.
  */
 export class ExposedKeys {
   /** The key that the last search has found, if any. */

@@ -15,9 +15,9 @@ export interface NamespaceFeedOptions extends EventSource {
 const pollMs = 500;
 /** Time after which a failed read is repeated. */
 const retryMs = 100;
-/** Time for which new watches of the past wait for others, to share one pass with them. */
+/** Time for which new watches of old revisions wait, so that several can share one read. */
 const gatherMs = 50;
-/** Number of times that they wait, as long as others keep arriving. */
+/** Maximum number of such waits in a row, while further watches keep arriving. */
 const gatherRoundsMax = 10;
 /** Number of revisions that are cheap enough to read for one watch. */
 const nearRevisions = 32;
@@ -35,7 +35,7 @@ function isTemporary(error: unknown): boolean {
 export class NamespaceFeed {
   readonly #options: NamespaceFeedOptions;
   #live: HistoryCursor | null = null;
-  /** In the order of their turns. */
+  /** The cursors that are catching up, in the order in which they get their turn. */
   readonly #late = new Set<HistoryCursor>();
   /** The watchers that get a cursor before the next late read. */
   readonly #waiting = new Set<FeedWatcher>();
@@ -149,7 +149,7 @@ export class NamespaceFeed {
     this.#live = null;
   }
 
-  /** Reads one page at a time. Every second turn is for the last cursor, so that cursors meet. */
+  /** Reads one page at a time. Every second turn goes to the oldest cursor, so that they merge. */
   async #catchUp(): Promise<void> {
     this.#isCatchingUp = true;
     for (let turn = 0; this.#late.size + this.#waiting.size > 0; turn++) {
@@ -175,7 +175,7 @@ export class NamespaceFeed {
     this.#isCatchingUp = false;
   }
 
-  /** A watcher shares a cursor behind it if that at most doubles its way to the present. */
+  /** A watcher joins an older cursor if that at most doubles the revisions that it waits for. */
   #placeWaiting(): void {
     const waiting = [...this.#waiting].sort((a, b) => a.next - b.next);
     const ahead = [...this.#late].sort((a, b) => b.next - a.next);

@@ -85,7 +85,7 @@ export class NamespaceShard {
       return refusal;
     };
     const attempt = () => this.#options.calls.write(this.id, { ...context, hold }, write);
-    const outcome = await this.#patiently(context, attempt);
+    const outcome = await this.#withRetries(context, attempt);
     if (outcome.type === "refused") {
       throw new Refused(outcome.reason);
     }
@@ -100,7 +100,7 @@ export class NamespaceShard {
   ): Promise<AnswerTo<Type>> {
     const { calls, replicas } = this.#options;
     const question = { query, isConfirmed, revisionMin, waitMs };
-    const answer = await this.#patiently(context, () =>
+    const answer = await this.#withRetries(context, () =>
       calls.read<NamespaceAnswer>(this.id, context, {
         here: () => replicas.ask(this.id, question, context.deadlineMs),
         encode: () => encodeWith(questionField.write, question),
@@ -116,11 +116,8 @@ export class NamespaceShard {
     return answer as AnswerTo<Type>;
   }
 
-  /**
-   * Repeats a request until its deadline if it has found no room or a long deletion, and so has
-   * done nothing.
-   */
-  async #patiently<T extends NamespaceOutcome | NamespaceAnswer>(
+  /** Repeats a request until its deadline, if a limit or a long deletion has refused it. */
+  async #withRetries<T extends NamespaceOutcome | NamespaceAnswer>(
     context: RequestContext,
     attempt: () => Promise<T>,
   ): Promise<T> {

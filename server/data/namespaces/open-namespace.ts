@@ -407,8 +407,8 @@ function overtaken(): ServiceError {
 const ownWriteMs = 1000;
 
 /**
- * The highest revision that this node has told its clients a moment ago. A follower applies it
- * later. It is forgotten soon, because a recovery can lower the revisions of a namespace.
+ * The highest revision that this node has recently returned to a client. A Raft follower may not
+ * have applied it yet. It is forgotten soon, because a recovery can lower the revisions.
  */
 export class RecentRevision {
   readonly #clock: () => number;

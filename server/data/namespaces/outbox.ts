@@ -10,7 +10,7 @@ export type PendingMessage = () => WatchMessage | null;
 /** The dependencies of an `StreamOutbox`. */
 export interface OutboxOptions {
   readonly send: (message: WatchMessage) => Promise<void> | null;
-  /** Counts the letters that wait. */
+  /** Counts the memory of the waiting messages. */
   readonly memory: HeldPart;
   /** Counts a large message that is sent at once, until the client has taken it. */
   readonly reserve: WaitingPart;
@@ -19,10 +19,10 @@ export interface OutboxOptions {
   readonly onError: (error: unknown) => void;
 }
 
-/** Size of the waiting reads from which a stream takes no further one. */
+/** A stream whose waiting events have this size accepts no events of a further read. */
 const waitingBytesMax = 2 * 1024 * 1024;
-/** Estimated memory of a letter. */
-const letterBytes = 128;
+/** Estimated memory of a waiting message. */
+const pendingBytes = 128;
 /** Size of a message that the memory of the stream itself covers. */
 const freeBytes = 8 * 1024;
 /** Time after which a stream fails that gets no memory for a message. */
@@ -31,7 +31,7 @@ const reserveWaitMs = 60_000;
 /** Sends the messages of a stream in order, each when the client has room for it. */
 export class StreamOutbox {
   readonly #options: OutboxOptions;
-  readonly #letters = new Set<PendingMessage>();
+  readonly #queue = new Set<PendingMessage>();
   #room: PromiseWithResolvers<void> | null = null;
   /** The last read of which the stream has taken events, and the last whose memory it counts. */
   #taken: symbol | null = null;
@@ -51,10 +51,11 @@ export class StreamOutbox {
   }
 
   /**
-   * Returns whether a letter with these events may be posted, and counts its memory. A stream
-   * without room takes the rest of a read that it has begun. It also takes a little for watches
-   * that catch up, because those that keep up would otherwise use all room.
-   * @param sizeOf returns the size of the events that the letter takes from a read
+   * Returns whether a message with these events may be posted, and counts its memory. A stream
+   * without room still accepts the rest of a read that it has begun. It also accepts a little for
+   * watches that catch up, because the others would otherwise use all room.
+   *
+   * @param sizeOf returns the size of the events that the message takes from a read
    */
   accepts(offer: EventOffer, sizeOf: (revisions: RevisionEvents) => number): boolean {
     const { read, isLate } = offer;
@@ -63,7 +64,7 @@ export class StreamOutbox {
     }
     if (this.#room !== null) {
       const isNew = read !== this.#counted && "revisions" in offer;
-      const bytes = letterBytes + (isNew ? offer.revisions.bytes : 0);
+      const bytes = pendingBytes + (isNew ? offer.revisions.bytes : 0);
       const isWelcome = read === this.#taken || (isLate && this.#bytes < waitingBytesMax);
       if (!isWelcome || this.#options.memory.hold(bytes) !== null) {
         return false;
@@ -75,12 +76,12 @@ export class StreamOutbox {
     return true;
   }
 
-  post(letter: PendingMessage): void {
+  post(pending: PendingMessage): void {
     if (this.#room !== null) {
-      this.#letters.add(letter);
+      this.#queue.add(pending);
       return;
     }
-    const room = this.#send(letter);
+    const room = this.#send(pending);
     if (room !== null && !this.#isClosed) {
       this.#waitFor(this.#reservedBytes === 0 ? room : room.then(() => this.#unreserve()));
     } else if (this.#reservedBytes > 0) {
@@ -88,7 +89,7 @@ export class StreamOutbox {
     }
   }
 
-  /** Drops all letters, also future ones. */
+  /** Drops all messages, also future ones. */
   close(): void {
     this.#isClosed = true;
     this.#reset();
@@ -127,26 +128,26 @@ export class StreamOutbox {
 
   async #drain(first: Promise<void>): Promise<void> {
     await first;
-    for (const letter of this.#letters) {
-      this.#letters.delete(letter);
-      const room = this.#send(letter);
+    for (const pending of this.#queue) {
+      this.#queue.delete(pending);
+      const room = this.#send(pending);
       if (room !== null) {
         await room;
       }
-      // The letter may have ended the watch for which the memory was reserved.
+      // Building the message may have ended the watch for which the memory was reserved.
       this.#unreserve();
     }
     this.#reset();
     this.#options.onRoom();
   }
 
-  #send(letter: PendingMessage): Promise<void> | null {
-    const message = this.#isClosed ? null : letter();
+  #send(pending: PendingMessage): Promise<void> | null {
+    const message = this.#isClosed ? null : pending();
     return message && this.#options.send(message);
   }
 
   #reset(): void {
-    this.#letters.clear();
+    this.#queue.clear();
     this.#options.memory.release();
     this.#bytes = 0;
     this.#isReserving = false;

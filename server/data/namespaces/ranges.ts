@@ -29,7 +29,7 @@ interface Found {
   readonly kvs: readonly KeyValue[];
 }
 
-/** Size from which sorted keys are handed on. */
+/** Sorted keys are yielded in batches of this size. */
 const batchBytes = 256 * 1024;
 
 /** Returns a request for all versions in a range. */
@@ -51,12 +51,12 @@ export class RangeRead implements RereadablePages {
   readonly #wanted: number;
   #moment: ReadPoint;
   #first: Pick<Page, "at" | "revision" | "count"> | null = null;
-  /** Number of keys before `#rest`, which is the first key that no page has had. */
+  /** Number of keys before `#rest`, which is the first key that has not been read yet. */
   #seen = 0;
   #rest: Uint8Array | null;
   #more = false;
-  /** Whether a sort leaves the values out, and reads each one when its key is due. */
-  #isLean = false;
+  /** Whether a sort leaves the values out, and reads each one only when its key is returned. */
+  #omitsValues = false;
 
   constructor(reading: AnswerPageReader, request: RangeRequest, moment: ReadPoint) {
     const { modRevisionMin, modRevisionMax, createRevisionMin, createRevisionMax } = request;
@@ -102,7 +102,7 @@ export class RangeRead implements RereadablePages {
     const { keysOnly, sortTarget } = this.#request;
     for (let start: Uint8Array | null = range.start; start !== null;) {
       const limit = this.#hasFilter && wanted > 0 ? Infinity : wanted;
-      const skipsValues = this.#isLean || (keysOnly && sortTarget !== "value");
+      const skipsValues = this.#omitsValues || (keysOnly && sortTarget !== "value");
       const page: Page = await this.#page(start, range.end, limit, skipsValues);
       const kvs = this.#hasFilter
         ? page.kvs.filter((kv) => rightsMonitor(this.#request, kv))
@@ -147,7 +147,7 @@ export class RangeRead implements RereadablePages {
         window.add(kvs);
         const bytesMax = window.bytes > batchBytes ? this.#reading.reserveSort() : Infinity;
         if (window.bytes > bytesMax && sortTarget !== "value" && window.hasLargeValues) {
-          this.#isLean = true;
+          this.#omitsValues = true;
           window.dropValues();
         }
         window.fit(bytesMax);
@@ -163,7 +163,7 @@ export class RangeRead implements RereadablePages {
     let kvs: KeyValue[] = [];
     let bytes = 0;
     for (const kv of sorted) {
-      const page = this.#isLean ? await this.#page(kv.key, keyAfter(kv.key), 1, false) : null;
+      const page = this.#omitsValues ? await this.#page(kv.key, keyAfter(kv.key), 1, false) : null;
       for (const whole of page?.kvs ?? [kv]) {
         kvs.push(whole);
         bytes += bytesOfVersion(whole);

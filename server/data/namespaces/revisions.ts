@@ -139,7 +139,7 @@ export async function readRevisions(
     const hasMore = from.revision <= Math.min(page.revision, until - 1);
     const gathers = hasMore && pages < gatheredPagesMax && bytes < pageBytes;
     if (page.oldest > first || (!gathers && (from.sub === 0 || from.revision > first))) {
-      // Only a watcher that has seen lost revisions may stand inside a skip.
+      // Only a watcher that has seen lost revisions can have a position inside a skipped range.
       const around = skips.find((skip) => skip.first < until && until < skip.end);
       return new RevisionEvents(page, events, Math.min(from.revision, around?.end ?? until), skips);
     }

@@ -64,12 +64,12 @@ export class StreamWatches implements WatchSet {
   readonly #parked = new Set<Watcher>();
   /** The watches with `wantsProgress`. */
   readonly #notified = new Set<Watcher>();
-  /** The watches whose start revision no progress has reached yet. */
+  /** The watches that start at a future revision, which no progress message has reached yet. */
   readonly #early = new Set<Watcher>();
   readonly #grant: MonitoredGrant;
   readonly #memory: WaitingPart;
   #timer: Timer;
-  /** The last answer to the question with which a watch begins. */
+  /** The latest status of the namespace, which new watches can share. */
   #asked: { readonly status: NamespaceStatus; readonly isConfirmed: boolean } | null = null;
   /** The revision that a requested progress message must reach. */
   #awaited: number | null = null;

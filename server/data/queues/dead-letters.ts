@@ -18,7 +18,7 @@ const namesMax = 8;
  * Moves a job to its dead letter, and resolves to the name that it has got. Also works if the job
  * has moved already. Resolves to null if somebody has written the key again, which then stays.
  */
-export async function bury(
+export async function moveToDeadLetter(
   keyspace: KeyMover,
   job: ExhaustedJob,
   call: Call,
@@ -50,13 +50,13 @@ export async function bury(
         ttlMs: null,
         job: { ...record.job, deadLetter: null },
       };
-      const hasMoved = await prolong(keyspace, job, record.large?.sizeBytes ?? 0, call)
+      const hasMoved = await extendClaim(keyspace, job, record.large?.sizeBytes ?? 0, call)
         .then(() => moveKey(keyspace, move, call))
         .catch(unlessLost);
       if (hasMoved === true) {
         onMoved();
       }
-      // If the claim has expired, the next take moves the job.
+      // If the claim has expired, the next take moves the job to its dead letter.
       if (hasMoved !== false) {
         return to;
       }
@@ -67,7 +67,7 @@ export async function bury(
 }
 
 /** Renews the claim of a job for the time that the copy of a large value may need. */
-async function prolong(
+async function extendClaim(
   keyspace: KeyMover,
   { key: lock, token }: ExhaustedJob,
   bytes: number,
@@ -85,7 +85,7 @@ async function prolong(
   }
 }
 
-/** Throws an error again, unless it says that the claim has ended. */
+/** Rethrows an error, unless it says that the claim has ended. */
 function unlessLost(error: unknown): void {
   if (!(error instanceof ServiceError && error.code === "lock_lost")) {
     throw error;

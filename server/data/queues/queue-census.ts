@@ -13,12 +13,11 @@ export interface QueueCensusOptions {
     readonly start: Uint8Array;
     readonly limit: number;
   }) => Promise<JobPage>;
-  /** Returns monotonic milliseconds. */
   readonly clock: () => number;
   readonly log: Pick<Log, "warn">;
 }
 
-/** A figure that is exact, or that the true one may exceed. */
+/** A number that is either exact or a lower bound. */
 export interface CensusCount {
   readonly value: number;
   readonly accuracy: "exact" | "at_least";
@@ -40,13 +39,13 @@ const validMs = 30_000;
 const jobsMax = 10_000;
 const countMs = 1000;
 const pageJobs = 500;
-/** The end of a key tells it from other jobs with the same revision. */
+/** Number of final bytes of a key that distinguish it from other jobs with the same revision. */
 const idBytes = 32;
 
-/** The count that has first seen a job waiting. */
+/** When a count first saw a job waiting. */
 interface FirstSeen {
   readonly atMs: number;
-  /** Whether the count before it was recent, and has seen all jobs. */
+  /** Whether the previous count was recent and complete, so that the job cannot be much older. */
   readonly isFirstChance: boolean;
 }
 

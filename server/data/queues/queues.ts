@@ -15,7 +15,7 @@ import { checkedKey } from "../keyspace/limits.ts";
 import { judgement } from "../keyspace/operations.ts";
 import type { CommandAnswer } from "../keyspace/results.ts";
 import { requireFeature } from "../keyspace/shard-rules.ts";
-import { bury, type ExhaustedJob } from "./dead-letters.ts";
+import { moveToDeadLetter, type ExhaustedJob } from "./dead-letters.ts";
 import { checkPolicy } from "./policy.ts";
 import type { TakeRequests } from "./take-requests.ts";
 
@@ -26,8 +26,8 @@ export interface QueueServiceOptions {
   readonly work?: Pick<WorkObserver, "onJob"> | null;
 }
 
-/** The members of a take that its client chooses. */
-type Wanted = Omit<TakeRequest, keyof WaitSignals | "choices" | "bury">;
+/** The options of a take that its client chooses. */
+type Wanted = Omit<TakeRequest, keyof WaitSignals | "choices" | "moveToDeadLetter">;
 
 /** The report of a failed attempt. */
 export type JobFailure = Omit<FailCommand, "plan"> & Partial<Omit<FailurePlan, "lifeMs">>;
@@ -90,10 +90,7 @@ export class QueueService {
     return taken;
   }
 
-  /**
-   * Like `take`, for up to `count` keys. Each key costs one operation, and the user's limit cuts
-   * their number.
-   */
+  /** Like `take`, for up to `count` keys. Each counts as an operation toward the user's limit. */
   async takeSeveral(request: Wanted, call: Call): Promise<readonly TakenKey[]> {
     const count = Math.min(request.count, call.meter?.operationsMax ?? Infinity);
     const taken = await this.#take({ ...request, count }, call, null);
@@ -115,8 +112,8 @@ export class QueueService {
       requireFeature(this.#checks.map, "job_states", "a take with attempts or backoff");
     }
     const choices = this.#keyspace.choicesOf(request.prefix, idempotency);
-    const buryTaken = (taken: TakenKey): Promise<void> => this.#buryTaken(taken, call);
-    const waiting = { ...request, ...signalsOf(call), choices, bury: buryTaken };
+    const moveExhausted = (taken: TakenKey): Promise<void> => this.#moveExhausted(taken, call);
+    const waiting = { ...request, ...signalsOf(call), choices, moveToDeadLetter: moveExhausted };
     const taken = await this.#checks.checker.runWaiting(
       ruleOfTake(request),
       call.context(),
@@ -153,7 +150,7 @@ export class QueueService {
       return { job, replayed, expiresFirst: lifeMs !== null && job.delayMs >= lifeMs };
     }
     const exhausted = { ...command, createRevision, deadLetter: job.deadLetter };
-    const deadLetter = await this.#bury(exhausted, call).catch((error: unknown) => {
+    const deadLetter = await this.#moveToDeadLetter(exhausted, call).catch((error: unknown) => {
       throw afterWrite("the job has no attempt left, and a later take will move it", error);
     });
     return {
@@ -186,10 +183,13 @@ export class QueueService {
     return (coalescer ?? this.#keyspace).execute(request, call, idempotency);
   }
 
-  async #buryTaken({ key, token, record }: TakenKey, call: Call): Promise<void> {
+  async #moveExhausted({ key, token, record }: TakenKey, call: Call): Promise<void> {
     const { createRevision, job } = record;
     try {
-      await this.#bury({ key, token, createRevision, deadLetter: job?.deadLetter ?? key }, call);
+      await this.#moveToDeadLetter(
+        { key, token, createRevision, deadLetter: job?.deadLetter ?? key },
+        call,
+      );
     } catch (error) {
       // The job returns when its claim expires. Until then, takes get the other jobs.
       if (!(error instanceof ServiceError)) {
@@ -198,10 +198,10 @@ export class QueueService {
     }
   }
 
-  /** The take that has named the dead letter had the rights for it. This client may lack them. */
-  #bury(job: ExhaustedJob, call: Call): Promise<Uint8Array | null> {
+  /** Moves a job to its dead letter as the node. The rights were checked when it was taken. */
+  #moveToDeadLetter(job: ExhaustedJob, call: Call): Promise<Uint8Array | null> {
     return call.asNode((own) =>
-      bury(this.#keyspace, job, own, () => this.#work?.onJob("dead_letter")),
+      moveToDeadLetter(this.#keyspace, job, own, () => this.#work?.onJob("dead_letter")),
     );
   }
 }

@@ -11,7 +11,7 @@ export interface LaneOptions {
   readonly clock: () => number;
 }
 
-/** A job that a take has met, and that must run apart; see "Suspects" in README.md. */
+/** A job whose claim has expired before, and which must run alone; see "Suspects" in README.md. */
 export interface Suspect {
   readonly prefix: Uint8Array;
   readonly key: Uint8Array;
@@ -19,7 +19,7 @@ export interface Suspect {
   readonly isLast: boolean;
 }
 
-/** Time for the first look and for the release. It is short, because other jobs wait for them. */
+/** Timeout of the first check and of the release. It is short, because other jobs wait for them. */
 const shortStepMs = 800;
 /** Time for each further step. */
 const stepMs = 1500;
@@ -65,7 +65,7 @@ export async function inLane<T>(
     token: null,
     served: null,
   };
-  // The first look needs no write, and finds the lane busy for as long as a suspect runs.
+  // The first check needs no write, and finds the lane busy for as long as a suspect runs.
   if (!(await isFree(own(shortStepMs)).catch(unlessRefused))) {
     return null;
   }

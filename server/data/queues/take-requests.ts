@@ -28,12 +28,11 @@ export interface TakeRequestsOptions {
     >;
     readonly watches: Pick<WatchService, "watch">;
   };
-  /** Returns the time in milliseconds on a monotonic clock. */
   readonly clock: () => number;
   readonly timers: Timers;
 }
 
-/** A take passes a key that it has tried this often: a suspect whose lane is busy. */
+/** A take skips a key after this many tries. Such a key is a suspect whose lane is busy. */
 const triesMax = 2;
 /** Maximum number of running suspects that a node remembers. */
 const suspectsMax = 1000;
@@ -126,7 +125,7 @@ export class TakeRequests {
     return last === null || isExhausted(last) ? [] : [last];
   }
 
-  /** Tries to take keys, and buries the jobs without attempts that it meets. */
+  /** Tries to take keys. Moves the jobs without remaining attempts to their dead letters. */
   async #attempt(
     request: TakeRequest,
     context: RequestContext,
@@ -138,13 +137,13 @@ export class TakeRequests {
       if (exhausted.length === 0) {
         return taken;
       }
-      // A burial can outlast the other claims, which nobody renews yet.
+      // Moving a dead letter can outlast the other claims, which nobody renews yet.
       await this.#release(
         taken.filter((each) => !isExhausted(each)),
         context,
       );
       for (const each of exhausted) {
-        await request.bury?.(each);
+        await request.moveToDeadLetter?.(each);
       }
       request.choices?.next();
     }
@@ -356,10 +355,7 @@ export class TakeRequests {
     });
   }
 
-  /**
-   * Reads the record of a claimed key. Needed if the result of the command was too large to be
-   * stored, because it then contains no record.
-   */
+  /** Reads the record of a claimed key, if it was too large for the result of the command. */
   async #read(key: Uint8Array, context: RequestContext): Promise<TakenKey["record"] | null> {
     const { router } = this.#options.node;
     const query = { type: "get", key } as const;

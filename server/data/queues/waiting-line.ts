@@ -60,10 +60,7 @@ export class LinePlace {
   #isWoken = false;
   #resume: (() => void) | null = null;
 
-  /**
-   * Creates the place of a request in the line. It calls `leave` when the request leaves, with the
-   * number of other requests to wake.
-   */
+  /** `leave` is called when the request leaves, with the number of other requests to wake. */
   constructor(timers: Timers, leave: (wakes: number) => void) {
     this.#timers = timers;
     this.#leave = leave;

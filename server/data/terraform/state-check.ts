@@ -91,7 +91,7 @@ export class StateCheck {
     }
   }
 
-  /** Returns false if the word before a mark is not valid there. */
+  /** Ends a number or a literal. Returns false if it is not valid at this position. */
   #endWord(): boolean {
     const word = this.#word;
     if (word === "") {
@@ -105,7 +105,7 @@ export class StateCheck {
     return wordPattern.test(word) && this.#step("value", "comma");
   }
 
-  /** Returns false if the grammar does not allow a mark. */
+  /** Returns false if the grammar does not allow this punctuation mark here. */
   #follow(mark: string): boolean {
     const open = this.#open;
     switch (mark) {

@@ -23,7 +23,7 @@ import {
   versionsKept,
 } from "./versions.ts";
 
-/** Only writers without a lock can overtake each other, and one of them wins each time. */
+/** Only writers without a lock can conflict, and one of them wins each time. */
 const attemptsMax = 32;
 /** A larger state gets its version in chunks, because a command with both could not be sent. */
 const doubledBytesMax = 4 * 1024 * 1024;
@@ -41,7 +41,7 @@ export interface WriterDependencies {
   readonly keyedFor?: (sha256: string) => KeyedRequest | null;
 }
 
-/** The writes of a transaction. Only the one that the client has asked for has its key. */
+/** The writes of a transaction. Only the client's own change has its Idempotency-Key. */
 interface Change {
   readonly operations: readonly Operation[];
   readonly once?: IdempotencyKey | undefined;
@@ -67,7 +67,7 @@ export class TerraformWriter {
     this.#permit = permit;
   }
 
-  /** Stores a state. Throws if the bytes are none. */
+  /** Stores a state. Throws if the bytes are not a valid state. */
   store(state: Uint8Array | StateParts, request: string | null = null): Promise<number> {
     const check = new StateCheck();
     const key = this.#keys.state;

@@ -43,9 +43,7 @@ export interface ChangeChunk {
   readonly position: WatchPosition;
 }
 
-/**
- * Returns the position directly after a change, which may lie between two changes of one log entry.
- */
+/** Returns the position directly after a change. It may lie within one log entry. */
 export function positionAfter({ index, ordinal, isLast }: LoggedChange): WatchPosition {
   return isLast ? positionAt(index) : { index: index - 1, events: ordinal + 1 };
 }

@@ -33,9 +33,7 @@ export interface WatchPoll extends WantedChanges {
   readonly lastMove?: number;
 }
 
-/**
- * The answer to a poll. `gone` means that the node no longer has all changes after the position.
- */
+/** The answer to a poll. `gone`: the node no longer has all changes after the position. */
 export type WatchAnswer =
   | {
       readonly type: "changes";

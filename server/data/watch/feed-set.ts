@@ -33,8 +33,8 @@ export interface StateObserver {
  */
 export type FollowResult = "done" | "waiting" | "gone";
 
-/** Number of confirmed looks at the map after which a move that it lacks counts as foreign. */
-const mapLooksMax = 10;
+/** A move counts as that of another cluster if this many confirmed reads of the map lack it. */
+const mapReadsMax = 10;
 
 /**
  * The feeds of one watch, which follow its keys from shard to shard; see README.md.
@@ -79,11 +79,11 @@ export class FeedSet {
     );
   }
 
-  /** Calls `ShardFeed.look`. Returns a shard whose changes the watch does not get, or null. */
-  look(isCurrent: WatchReader["isCurrent"]): ShardId | null {
-    let stalled = this.#joining?.look(isCurrent) === true ? this.#joining.shard : null;
+  /** Checks the source of each feed. Returns a shard whose changes do not arrive, or null. */
+  checkHealth(isCurrent: WatchReader["isCurrent"]): ShardId | null {
+    let stalled = this.#joining?.checkHealth(isCurrent) === true ? this.#joining.shard : null;
     for (const feed of this.#feeds.values()) {
-      stalled = feed.look(isCurrent) ? feed.shard : stalled;
+      stalled = feed.checkHealth(isCurrent) ? feed.shard : stalled;
     }
     return stalled ?? (!isCurrent(metaShard) && this.#lacksMove ? metaShard : null);
   }
@@ -159,7 +159,7 @@ export class FeedSet {
     const { access } = this.#options;
     this.#passed = positions.get(metaShard)?.index ?? 0;
     for (let looks = 0; access.layout().lastMove < this.#passed;) {
-      if (this.#isClosed || looks >= mapLooksMax) {
+      if (this.#isClosed || looks >= mapReadsMax) {
         return false;
       }
       looks += Number(await access.confirm(metaShard));
@@ -181,7 +181,7 @@ export class FeedSet {
   take(feed: ShardFeed, reading: FeedReadOptions): ChangeChunk | "gone" | null {
     const before = feed.position.index;
     const chunk = feed.take(reading);
-    const isAwaited = reading.hurries || lastMoveOf(feed.moves) > this.#passed;
+    const isAwaited = reading.isUrgent || lastMoveOf(feed.moves) > this.#passed;
     if (isAwaited && feed.position.index > before) {
       this.#options.wake();
     }

@@ -17,10 +17,7 @@ export interface ShardChanges {
  * the methods must be fast and must not throw.
  */
 export interface ChangeSink {
-  /**
-   * Called at least once for each log entry that changes keys of the subscriber's filter, or
-   * the arcs of its shard.
-   */
+  /** Called at least once for each entry that changes watched keys, or the shard's arcs. */
   onChange(shard: ShardId, index: number): void;
   /**
    * Called when a snapshot has replaced the state of a replica. The hub did not report the changes
@@ -93,9 +90,7 @@ export class WatchHub {
     }
   }
 
-  /**
-   * Adds a subscriber, which must not have been added before. Returns the function that removes it.
-   */
+  /** Adds a new subscriber. Returns the function that removes it. */
   add(filter: WatchFilter, sink: ChangeSink): () => void {
     this.#sinks.add(sink);
     const leaving = selectorsOf(filter).map((selector) => this.#select(selector, sink));
@@ -106,10 +101,7 @@ export class WatchHub {
     };
   }
 
-  /**
-   * Calls `listener` with all changes of each log entry. Returns the function that removes the
-   * listener.
-   */
+  /** Calls `listener` with the changes of each log entry. Returns the function that removes it. */
   listen(listener: (changes: ShardChanges) => void): () => void {
     this.#listeners.add(listener);
     return () => this.#listeners.delete(listener);

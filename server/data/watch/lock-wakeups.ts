@@ -45,7 +45,7 @@ export class LockWakeups {
   readonly #options: LockWakeupsOptions;
   readonly #polls = new Set<() => void>();
   /** For each request that waits on this node, a function that wakes it if its lock has moved. */
-  readonly #followers = new Set<() => void>();
+  readonly #moveChecks = new Set<() => void>();
   #next = 0;
 
   constructor(options: LockWakeupsOptions) {
@@ -78,12 +78,12 @@ export class LockWakeups {
         end();
       }
     };
-    this.#followers.add(follow);
-    while (!isOver && !(await this.#hasCome(shard, place, over.promise))) {
+    this.#moveChecks.add(follow);
+    while (!isOver && !(await this.#hasPassed(shard, place, over.promise))) {
       // Repeat the check. The replica may have moved to another node, a snapshot may have
       // replaced its state, or it may have activated the lock.
     }
-    this.#followers.delete(follow);
+    this.#moveChecks.delete(follow);
     timer.cancel();
     signal.removeEventListener("abort", end);
   }
@@ -100,14 +100,14 @@ export class LockWakeups {
     }
     const stop = Promise.withResolvers<void>();
     this.#polls.add(stop.resolve);
-    const hasCome = await this.#hasComeHere(shard, place, stop.promise);
+    const hasPassed = await this.#hasComeHere(shard, place, stop.promise);
     this.#polls.delete(stop.resolve);
-    return Uint8Array.of(hasCome ? 1 : 0);
+    return Uint8Array.of(hasPassed ? 1 : 0);
   }
 
   /** Handles a new cluster map. */
   refresh(): void {
-    this.#followers.forEach((follow) => follow());
+    this.#moveChecks.forEach((follow) => follow());
   }
 
   /** Answers all waiting polls. */
@@ -121,7 +121,7 @@ export class LockWakeups {
    * Resolves to true when the lock has passed to the request. Resolves to false after some seconds,
    * or when `over` resolves.
    */
-  #hasCome(shard: ShardId, place: LockPlace, over: Promise<void>): Promise<boolean> {
+  #hasPassed(shard: ShardId, place: LockPlace, over: Promise<void>): Promise<boolean> {
     const isHere = this.#options.access.source(shard) !== null;
     return isHere ? this.#hasComeHere(shard, place, over) : this.#hasComeThere(shard, place, over);
   }
@@ -136,10 +136,10 @@ export class LockWakeups {
     });
     const holder = access.source(shard)?.lockHolder(place.lock) ?? null;
     const isHolder = holder?.owner === place.owner && holder.token > place.asked;
-    const hasCome = isHolder || (await Promise.race([told.promise, over.then(() => false)]));
+    const hasPassed = isHolder || (await Promise.race([told.promise, over.then(() => false)]));
     leave();
     timer.cancel();
-    return hasCome;
+    return hasPassed;
   }
 
   async #hasComeThere(shard: ShardId, place: LockPlace, over: Promise<void>): Promise<boolean> {

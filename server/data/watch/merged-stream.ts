@@ -40,10 +40,7 @@ export interface WatchCounts {
   resets: number;
 }
 
-/**
- * Reasons for which a watch cannot send the next change: it must send the whole state again, or it
- * has ended.
- */
+/** Why a watch cannot continue: it must send the whole state again, or it has ended. */
 type Interruption = "reset" | "ended";
 
 const uncounted: HeldPart = { hold: holdFreely, release: () => {} };
@@ -63,7 +60,7 @@ export class MergedStream implements ChangeSink, WatchStream {
   #isRead = false;
   readonly #parts = new Map<ShardId | "page", HeldPart>();
   /** Size of the changes that were sent since the last filler. */
-  #toldBytes = 0;
+  #sentBytes = 0;
   /** The position of the reader within the chunk that is being sent. Null between two chunks. */
   #within: { readonly feed: ShardFeed; readonly position: WatchPosition } | null = null;
   #lastTold: WatchPositions = nowhere;
@@ -72,8 +69,8 @@ export class MergedStream implements ChangeSink, WatchStream {
   #resume: (() => void) | null = null;
   /** The shard whose last page of the state could not be read, or null. */
   #unread: ShardId | null = null;
-  /** Number of looks in a row at which a shard has delivered nothing. */
-  #stalledLooks = 0;
+  /** Number of consecutive checks at which a shard has delivered nothing. */
+  #stalledChecks = 0;
   #failure: ServiceError | null = null;
   #isLive = false;
 
@@ -109,15 +106,17 @@ export class MergedStream implements ChangeSink, WatchStream {
   }
 
   /**
-   * Turns away from replicas that get no changes. Fails the stream if a shard has had no other one
-   * at more than `looksMax` calls in a row, and the request asks for that.
+   * Switches away from replicas that get no changes. Fails the stream if a shard has had no working
+   * replica at more than `checksMax` consecutive calls, and the request asks for that.
    */
-  look(isCurrent: WatchReader["isCurrent"], looksMax: number): void {
+  checkHealth(isCurrent: WatchReader["isCurrent"], checksMax: number): void {
     const { access, request } = this.#options;
-    const stalled = access.isReady ? (this.#feeds.look(isCurrent) ?? this.#unread) : metaShard;
-    this.#stalledLooks = stalled === null ? 0 : this.#stalledLooks + 1;
-    if (stalled !== null && this.#stalledLooks > looksMax && request.failsIfStalled === true) {
-      this.#failure = access.stallOf(stalled);
+    const stalled = access.isReady
+      ? (this.#feeds.checkHealth(isCurrent) ?? this.#unread)
+      : metaShard;
+    this.#stalledChecks = stalled === null ? 0 : this.#stalledChecks + 1;
+    if (stalled !== null && this.#stalledChecks > checksMax && request.failsIfStalled === true) {
+      this.#failure = access.stallError(stalled);
       this.end();
     }
   }
@@ -156,7 +155,7 @@ export class MergedStream implements ChangeSink, WatchStream {
           continue;
         }
         this.#follow(this.#options.access.layout());
-        const hasTold = yield* this.#tellChanges(this.#feeds.all);
+        const hasTold = yield* this.#sendChanges(this.#feeds.all);
         if (!this.#isLive && this.#interruption === null && this.#feeds.isServed) {
           this.#isLive = true;
           this.#options.request.onLive?.();
@@ -200,10 +199,7 @@ export class MergedStream implements ChangeSink, WatchStream {
     this.#lastTold = after ?? nowhere;
   }
 
-  /**
-   * Starts again with the current shards, and returns the item that tells the reader to discard its
-   * state.
-   */
+  /** Restarts with the current shards. Returns the item that makes the reader drop its state. */
   #reset(): WatchItem {
     this.#feeds.close();
     this.#feeds = this.#newFeeds();
@@ -223,11 +219,11 @@ export class MergedStream implements ChangeSink, WatchStream {
       held: () => this.#held("page"),
       isInterrupted: () => this.#interruption !== null,
       follow: (layout) => this.#follow(layout),
-      tellChanges: (...what) => this.#tellChanges(...what),
-      tellRecords: (events) => this.#tellRecords(events),
+      sendChanges: (...what) => this.#sendChanges(...what),
+      sendRecords: (events) => this.#sendRecords(events),
       woken: () => this.#woken(),
       onPage: (failed) => (this.#unread = failed),
-    }).tell();
+    }).sendState();
     if (this.#interruption === null) {
       this.#mustTellState = false;
       yield this.#told({ type: "synced", positions: this.#positions() });
@@ -235,7 +231,7 @@ export class MergedStream implements ChangeSink, WatchStream {
   }
 
   /** Sends records in runs. A run has one record, or is so small that it needs no accounting. */
-  *#tellRecords(events: readonly ChangeEvent[]): Generator<WatchItem> {
+  *#sendRecords(events: readonly ChangeEvent[]): Generator<WatchItem> {
     for (let from = 0; from < events.length;) {
       if (this.#interruption !== null) {
         return;
@@ -250,7 +246,7 @@ export class MergedStream implements ChangeSink, WatchStream {
         run.push(event);
       }
       this.#options.counts.events += run.length;
-      this.#toldBytes += bytes;
+      this.#sentBytes += bytes;
       yield { type: "records", events: run, positions: nowhere };
     }
     yield* this.#tellFiller();
@@ -266,7 +262,7 @@ export class MergedStream implements ChangeSink, WatchStream {
   }
 
   /** Sends all available changes, one feed after the other. Returns false if there were none. */
-  async *#tellChanges(
+  async *#sendChanges(
     feeds: Iterable<ShardFeed>,
     reading: (feed: ShardFeed) => FeedReadOptions = () => tail,
     selects: (key: Uint8Array) => boolean = () => true,
@@ -312,8 +308,8 @@ export class MergedStream implements ChangeSink, WatchStream {
   }
 
   *#tellFiller(): Generator<WatchItem> {
-    if (this.#toldBytes > uncountedBytesMax) {
-      this.#toldBytes = 0;
+    if (this.#sentBytes > uncountedBytesMax) {
+      this.#sentBytes = 0;
       yield { type: "filler", positions: nowhere };
     }
   }
@@ -343,7 +339,7 @@ export class MergedStream implements ChangeSink, WatchStream {
 
   #change(event: ChangeEvent, positions: WatchPositions): WatchItem {
     this.#options.counts.events += 1;
-    this.#toldBytes += eventBytes(event);
+    this.#sentBytes += eventBytes(event);
     return { type: "change", event, positions };
   }
 

@@ -13,10 +13,7 @@ export interface WatchPollsOptions {
   readonly access: WatchReader;
   readonly hub: WatchHub;
   readonly timers: Timers;
-  /**
-   * Maximum number of polls that wait at the same time. Further polls that would have to wait are
-   * refused.
-   */
+  /** Maximum number of waiting polls. Further ones that would have to wait are refused. */
   readonly waitingMax: number;
 }
 
@@ -60,7 +57,7 @@ export class WatchPolls {
   }
 
   /** Ends the polls that wait for a replica that no longer gets changes. */
-  look(isCurrent: WatchReader["isCurrent"]): void {
+  checkHealth(isCurrent: WatchReader["isCurrent"]): void {
     for (const [wake, shard] of this.#waiting) {
       if (!isCurrent(shard)) {
         wake();
@@ -70,7 +67,7 @@ export class WatchPolls {
 
   /** Answers all waiting polls. */
   stop(): void {
-    this.look(() => false);
+    this.checkHealth(() => false);
   }
 
   async #answer(shard: ShardId, poll: WatchPoll): Promise<WatchAnswer | null> {

@@ -17,7 +17,7 @@ export type ScanPage = Extract<QueryResult, { type: "scan" }>;
 /** The signal of the watch that needs a page, and the function that reserves memory for it. */
 export type PageRequester = Pick<RequestContext, "signal" | "hold">;
 
-/** The places of the keys in one cluster map. It is immutable. */
+/** Which shard owns which keys, according to one cluster map. It is immutable. */
 export interface KeyOwners extends Pick<RoutingTable, "shards" | "lastMoves"> {
   /** The id of the last arc move in the map, or 0. */
   readonly lastMove: number;
@@ -45,7 +45,7 @@ export interface WatchReader {
    */
   isCurrent(shard: ShardId): boolean;
   /** Returns the error for a watch that gets no changes of a shard. */
-  stallOf(shard: ShardId): ServiceError;
+  stallError(shard: ShardId): ServiceError;
   /**
    * Waits until the replica on this node has applied all entries that were committed before the
    * call. Resolves to false if no quorum confirmed that.
@@ -73,7 +73,7 @@ export interface WatchReader {
 
 const pollCall = { kind: "watch", request: bytesForm, answer: bytesForm } as const;
 /** Time after which the read of a page fails. The watch then repeats it. */
-const patienceMs = 5000;
+const pageTimeoutMs = 5000;
 const pauseMs = 100;
 
 /** Returns the age up to which a replica is current. It covers a usual election. */
@@ -84,10 +84,10 @@ export function currentMsOf(config: NodeCore["env"]["config"]): number {
 /** Connects watches with the router, the replicas and the other nodes. */
 export class NodeWatchReader implements WatchReader {
   readonly #core: NodeCore;
-  readonly #lostPolls: Pick<LostPollDetector, "isDeaf">;
+  readonly #lostPolls: Pick<LostPollDetector, "isUnresponsive">;
   readonly #layouts = new WeakMap<RoutingTable, KeyOwners>();
 
-  constructor(core: NodeCore, lostPolls: Pick<LostPollDetector, "isDeaf">) {
+  constructor(core: NodeCore, lostPolls: Pick<LostPollDetector, "isUnresponsive">) {
     this.#lostPolls = lostPolls;
     this.#core = core;
   }
@@ -126,7 +126,7 @@ export class NodeWatchReader implements WatchReader {
     );
   }
 
-  stallOf(shard: ShardId): ServiceError {
+  stallError(shard: ShardId): ServiceError {
     const detail = `this node gets no changes of shard ${shard}, from its leader or from another replica; continue on another node, or later`;
     return this.isReady
       ? (lossOf(shard, this.#core.majorities) ?? new ServiceError("no_leader", detail, { shard }))
@@ -156,7 +156,7 @@ export class NodeWatchReader implements WatchReader {
         query,
         { type: this.standsAlone(shard) ? "stale" : "linearizable" },
         // The rights of the client were checked when the watch began.
-        ownContext(env.clock() + patienceMs, { signal, hold }),
+        ownContext(env.clock() + pageTimeoutMs, { signal, hold }),
       ),
     );
     return served?.value.type === "scan" ? served.value : null;
@@ -172,7 +172,9 @@ export class NodeWatchReader implements WatchReader {
   }
 
   isReachable(node: NodeId): boolean {
-    return this.#core.replicas.multiRaft.peers.isReachable(node) && !this.#lostPolls.isDeaf(node);
+    return (
+      this.#core.replicas.multiRaft.peers.isReachable(node) && !this.#lostPolls.isUnresponsive(node)
+    );
   }
 
   ask(to: NodeId, shard: ShardId, poll: Uint8Array, timeoutMs: number): Promise<Uint8Array | null> {

@@ -24,7 +24,7 @@ export interface WatchServiceOptions {
 }
 
 /** Interval at which watches and polls check that their replicas still get changes. */
-const lookMs = 1000;
+const healthCheckMs = 1000;
 
 /**
  * Manages the watches of this node's clients. Also answers the polls that other nodes send for the
@@ -65,10 +65,7 @@ export class WatchService {
     return this.#polls.waitingCount + this.wakeups.pollCount;
   }
 
-  /**
-   * Starts a watch. The watch uses memory until its signal is aborted, its reader stops iterating,
-   * or this node stops.
-   */
+  /** Starts a watch. It holds memory until it is aborted, its reader leaves, or the node stops. */
   watch(request: WatchRequest): WatchStream {
     const { access, hub } = this.#options;
     let leave = (): void => {};
@@ -94,10 +91,7 @@ export class WatchService {
     return stream;
   }
 
-  /**
-   * Answers a poll from another node for changes (see `WatchPolls`) or for a lock (see
-   * `LockWakeups`).
-   */
+  /** Answers another node's poll: for changes (`WatchPolls`) or for a lock (`LockWakeups`). */
   answer(
     shard: ShardId,
     poll: Uint8Array,
@@ -141,7 +135,7 @@ export class WatchService {
     if (this.#isStopped) {
       return;
     }
-    this.#lookTimer ??= timers.after(lookMs, () => {
+    this.#lookTimer ??= timers.after(healthCheckMs, () => {
       this.#lookTimer = null;
       const known = new Map<ShardId, boolean>();
       const isCurrent = (shard: ShardId): boolean => {
@@ -150,9 +144,9 @@ export class WatchService {
         }
         return known.get(shard) === true;
       };
-      this.#polls.look(isCurrent);
-      // Looks are counted instead of time, so that a pause of this process fails no watch.
-      this.#streams.forEach((stream) => stream.look(isCurrent, stallMs / lookMs));
+      this.#polls.checkHealth(isCurrent);
+      // Count checks instead of measuring time, so that a pause of this process fails no watch.
+      this.#streams.forEach((stream) => stream.checkHealth(isCurrent, stallMs / healthCheckMs));
       if (this.#streams.size + this.#polls.waitingCount > 0) {
         this.#planLook();
       }

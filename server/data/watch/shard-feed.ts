@@ -35,14 +35,12 @@ export interface FeedReadOptions {
    * Whether the caller knows that the position of the shard has advanced. Other nodes then answer
    * at once instead of waiting for a change.
    */
-  readonly hurries: boolean;
+  readonly isUrgent: boolean;
   /** The last index to read. */
   readonly until: number;
 }
 
-/**
- * Maximum size in bytes of the changes that one poll returns, and of a page of the initial state.
- */
+/** Maximum size of the changes that one poll returns, and of a page of the initial state. */
 export const chunkBytesMax = 256 * 1024;
 /**
  * Maximum size in bytes of the changes that one read from the replica on this node returns. Such a
@@ -53,13 +51,13 @@ const ownChunkBytesMax = 32 * 1024;
 const pollWaitMs = 10_000;
 /** Additional time for the answer of another node to arrive. */
 const pollGraceMs = 5000;
-/** The reading of a watch that waits for future changes. */
-export const tail: FeedReadOptions = { hurries: false, until: Infinity };
+/** The options of a watch that waits for future changes. */
+export const tail: FeedReadOptions = { isUrgent: false, until: Infinity };
 /**
  * If the reachable replicas no longer have the changes, the feed waits for the unreachable nodes
  * for this number of pauses of 100 ms.
  */
-const patiencePauses = 10;
+const unreachablePausesMax = 10;
 /** Time in which a feed tries all other replicas once, while the one here is cut off. */
 const roundMs = 1000;
 
@@ -76,10 +74,7 @@ export class ShardFeed {
   readonly shard: ShardId;
   readonly #options: ShardFeedOptions;
   #position: WatchPosition = firstPosition;
-  /**
-   * The replica on this node, if the feed has read all matching changes of the replica. Otherwise
-   * null.
-   */
+  /** The replica on this node if the feed has read all its matching changes, otherwise null. */
   #current: ChangeSource | null = null;
   #fetched: ChangeChunk | null = null;
   /** Counts a fetched chunk until the reader asks for the next one. Null if none is counted. */
@@ -119,10 +114,10 @@ export class ShardFeed {
   }
 
   /**
-   * Leaves a replica that no longer gets changes, here or on another node. Returns whether the feed
-   * has found no other one. Call periodically.
+   * Switches away from a replica that no longer gets changes, here or on another node. Returns
+   * whether the feed has found no working replica. Call this periodically.
    */
-  look(isCurrent: WatchReader["isCurrent"]): boolean {
+  checkHealth(isCurrent: WatchReader["isCurrent"]): boolean {
     if (this.#current !== null && !isCurrent(this.shard)) {
       this.#leave(this.position);
       this.#contact = "unknown";
@@ -204,8 +199,8 @@ export class ShardFeed {
    * Returns the next changes. Returns null if there are none yet, and `gone` if no replica has them
    * any more. The position may advance in any case.
    */
-  take({ hurries, until }: FeedReadOptions): ChangeChunk | "gone" | null {
-    if (hurries && this.#task?.waits === true) {
+  take({ isUrgent, until }: FeedReadOptions): ChangeChunk | "gone" | null {
+    if (isUrgent && this.#task?.waits === true) {
       // Abandon the long poll. Its answer is ignored, because the position is another object.
       this.#position = { ...this.#position };
       this.#task = null;
@@ -233,16 +228,16 @@ export class ShardFeed {
     if (fetched !== null) {
       this.#fetched = null;
       this.#position = fetched.position;
-      if (fetched.changes.length > 0 || hurries || fetched.position.index >= last) {
+      if (fetched.changes.length > 0 || isUrgent || fetched.position.index >= last) {
         return fetched;
       }
     }
     this.#inBackground(
       () =>
-        hurries || this.#hold(this.#refusedBytes)
-          ? this.#fetch(hurries ? 0 : pollWaitMs)
+        isUrgent || this.#hold(this.#refusedBytes)
+          ? this.#fetch(isUrgent ? 0 : pollWaitMs)
           : this.#options.access.pause(this.shard),
-      !hurries,
+      !isUrgent,
     );
     return null;
   }
@@ -265,10 +260,7 @@ export class ShardFeed {
     this.#options.wake();
   }
 
-  /**
-   * Handles a new cluster map. If the replica on this node is gone, the feed continues from another
-   * replica.
-   */
+  /** Handles a new cluster map. If the local replica is gone, the feed continues from another. */
   refresh(): void {
     if (this.#current !== null && this.#options.access.source(this.shard) !== this.#current) {
       this.#leave(this.position);
@@ -341,10 +333,7 @@ export class ShardFeed {
     });
   }
 
-  /**
-   * Waits until the replica on this node has reached the position of the feed. After a restart, the
-   * replica may be behind.
-   */
+  /** Waits until the local replica, which may lag after a restart, is at the feed's position. */
   async #catchUp(): Promise<void> {
     const { access } = this.#options;
     const position = this.#position;
@@ -377,7 +366,7 @@ export class ShardFeed {
       // A replica that is only cut off continues when it is back, so nothing is gone.
       const isCutOff = source !== null && knows(source, after, this.#options.wanted);
       const unasked = access.members(this.shard).filter((member) => !gone.has(member));
-      const isOver = pauses >= patiencePauses;
+      const isOver = pauses >= unreachablePausesMax;
       if (!isCutOff && (unasked.length === 0 || (isOver && (await this.#isGoneHere(gone.size))))) {
         this.#isGone = this.#position === after;
         return;
@@ -409,12 +398,12 @@ export class ShardFeed {
   }
 
   /**
-   * Keeps a chunk for the reader if the client has room for it. A reader that `hurries` gets the
-   * chunk even without room, because it cannot release its page until it has the chunk.
+   * Keeps a chunk for the reader if the client has room for it. An urgent reader gets the chunk
+   * even without room, because it cannot release its page until it has the chunk.
    */
-  #keep(chunk: ChangeChunk, hurries: boolean): void {
+  #keep(chunk: ChangeChunk, isUrgent: boolean): void {
     const bytes = chunkBytes(chunk);
-    const isKept = this.#hold(bytes) || hurries;
+    const isKept = this.#hold(bytes) || isUrgent;
     this.#fetched = isKept ? chunk : null;
     this.#refusedBytes = isKept ? 0 : bytes;
   }
@@ -438,10 +427,7 @@ export class ShardFeed {
     );
   }
 
-  /**
-   * Polls one of the connected members. Resolves to null if no member is connected, or if the
-   * polled member did not answer.
-   */
+  /** Polls one connected member. Resolves to null if there is none, or if it did not answer. */
   async #askAnyone(
     after: WatchPosition | null,
     waitMs: number,

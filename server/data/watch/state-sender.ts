@@ -20,12 +20,12 @@ export interface StateSenderOptions {
   /** Passes the moves of a map, or interrupts the stream. Returns whether all have been passed. */
   readonly follow: (layout: KeyOwners) => boolean;
   /** Sends the available changes of the selected keys. Returns false if there were none. */
-  readonly tellChanges: (
+  readonly sendChanges: (
     feeds: Iterable<ShardFeed>,
     reading: (feed: ShardFeed) => FeedReadOptions,
     selects: (key: Uint8Array) => boolean,
   ) => AsyncGenerator<WatchItem, boolean>;
-  readonly tellRecords: (events: readonly ChangeEvent[]) => Generator<WatchItem>;
+  readonly sendRecords: (events: readonly ChangeEvent[]) => Generator<WatchItem>;
   /** Resolves when a feed or the map may have something new. */
   readonly woken: () => Promise<void>;
   /** Called after each attempt to read a page: with its shard if that has failed, or with null. */
@@ -69,7 +69,7 @@ export class StateSender implements StateObserver {
   }
 
   /** Sends the whole state, unless the stream is interrupted. The feeds continue after it. */
-  async *tell(): AsyncGenerator<WatchItem> {
+  async *sendState(): AsyncGenerator<WatchItem> {
     const { access, feeds, isInterrupted } = this.#options;
     feeds.observer = this;
     while (!isInterrupted()) {
@@ -99,11 +99,11 @@ export class StateSender implements StateObserver {
   }
 
   async *#tellShard(shard: ShardId): AsyncGenerator<WatchItem> {
-    const { access, request, feeds, isInterrupted, tellChanges } = this.#options;
+    const { access, request, feeds, isInterrupted, sendChanges } = this.#options;
     const pass = { shard, ranges: [...rangesOf(request.filter)], hasBegun: false, hasGaps: false };
     this.#pass = pass;
     while (!isInterrupted() && feeds.ownersIn(access.layout()).includes(shard)) {
-      const hasTold = yield* this.#tellNextPage(pass);
+      const hasTold = yield* this.#sendNextPage(pass);
       if (pass.ranges.length === 0) {
         if (!pass.hasGaps) {
           this.#finished.add(shard);
@@ -112,7 +112,7 @@ export class StateSender implements StateObserver {
       }
       if (hasTold) {
         const others = [...feeds.all].filter((feed) => feed.shard !== shard);
-        yield* tellChanges(others, () => tail, this.#isSent);
+        yield* sendChanges(others, () => tail, this.#isSent);
       }
     }
   }
@@ -124,8 +124,8 @@ export class StateSender implements StateObserver {
    * it must be tried again. Each page has a generator of its own, because a waiting generator keeps
    * its variables alive.
    */
-  async *#tellNextPage(pass: Pass): AsyncGenerator<WatchItem, boolean> {
-    const { access, feeds, held, isInterrupted, tellRecords } = this.#options;
+  async *#sendNextPage(pass: Pass): AsyncGenerator<WatchItem, boolean> {
+    const { access, feeds, held, isInterrupted, sendRecords } = this.#options;
     const { shard, ranges } = pass;
     const [range] = ranges;
     // A reader that is cut off reads its own replica, which may be behind the previous page.
@@ -142,7 +142,7 @@ export class StateSender implements StateObserver {
       return false;
     }
     yield* this.#catchUp(layout, { shard, index: page.appliedIndex });
-    yield* tellRecords(this.#unsentOf(page));
+    yield* sendRecords(this.#unsentOf(page));
     // The reader has received the page.
     held().release();
     if (isInterrupted()) {
@@ -200,11 +200,11 @@ export class StateSender implements StateObserver {
     layout: KeyOwners,
     page: { readonly shard: ShardId; readonly index: number } | null,
   ): AsyncGenerator<WatchItem> {
-    const { feeds, isInterrupted, follow, tellChanges, woken } = this.#options;
+    const { feeds, isInterrupted, follow, sendChanges, woken } = this.#options;
     const untilOf = ({ shard }: ShardFeed): number | null =>
       shard === page?.shard ? page.index : null;
     const reading = (feed: ShardFeed): FeedReadOptions => {
-      return { hurries: true, until: untilOf(feed) ?? Infinity };
+      return { isUrgent: true, until: untilOf(feed) ?? Infinity };
     };
     while (!isInterrupted()) {
       const isFollowed = follow(layout);
@@ -216,7 +216,7 @@ export class StateSender implements StateObserver {
       if (isFollowed && due.length === 0) {
         return;
       }
-      if (!(yield* tellChanges(due, reading, this.#isSent))) {
+      if (!(yield* sendChanges(due, reading, this.#isSent))) {
         await woken();
       }
     }

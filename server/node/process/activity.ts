@@ -15,7 +15,7 @@ export function enteringActivity(config: Config, absentFounders: readonly string
     : { type: "waiting", text: `waiting for ${others.join(", ")} to admit this node` };
 }
 
-/** The evidence for the activity of a member of a cluster. */
+/** The state from which the activity of a cluster member is derived. */
 export interface MemberState {
   readonly url: string;
   readonly readiness: HealthReport;

@@ -42,7 +42,7 @@ export class SupervisedChild {
       child.on("exit", (code, signal) => resolve(code ?? String(signal)));
       child.on("error", (error) => child.pid ?? resolve(error.message));
     });
-    tether(child);
+    killWithParent(child);
     child.on("message", (message: ProcessReport | "listening") => {
       if (message === "listening") {
         this.#handlesSignals = true;
@@ -72,7 +72,7 @@ export class SupervisedChild {
     }
   }
 
-  /** Sends a signal, and wakes a process that was stopped. */
+  /** Sends a signal, and resumes the process if it was stopped. */
   end(signal: "SIGTERM" | "SIGKILL"): void {
     this.#process.kill(signal);
     if (process.platform !== "win32") {
@@ -85,7 +85,7 @@ export class SupervisedChild {
  * Starts a shell that kills the child as soon as this process is gone. A child that is stopped or
  * busy cannot notice that by itself. Without a shell, the child ends when its channel closes.
  */
-function tether(child: ChildProcess): void {
+function killWithParent(child: ChildProcess): void {
   if (child.pid !== undefined) {
     const script = `trap '' HUP INT TERM; read line || kill -KILL ${child.pid}`;
     const shell = spawn("/bin/sh", ["-c", script], {
@@ -104,8 +104,8 @@ function isPipe(descriptor: number): boolean {
 }
 
 /**
- * Passes on whole lines. A slow reader holds them back, and the end of the reader closes `from`. So
- * the child counts what it must drop.
+ * Copies whole lines to the supervisor's output. A slow reader pauses `from`, and a closed reader
+ * closes it. So the child itself counts the lines that it must drop.
  */
 async function relay(from: Readable, to: LineOutput, lost: LostLines): Promise<void> {
   let rest = "";

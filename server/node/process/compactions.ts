@@ -10,7 +10,7 @@ import type { Scrubber } from "./scrubber.ts";
 export interface CompactionsOptions {
   readonly reclaimers: readonly Reclaimer[];
   readonly scrubber: Pick<Scrubber, "hasFoundDamage" | "verify">;
-  /** Frees the data outside of the tables that is not needed any more. */
+  /** Frees unused data outside of LevelDB's tables. */
   readonly collect: () => Promise<void>;
   /** Resolves to the size of the data directory. */
   readonly measure: () => Promise<number>;

@@ -10,8 +10,8 @@ import { systemTimers } from "../../base/runtime/timers.ts";
 const patienceMs = 5000;
 
 /**
- * Tries the files that a reload reads, because in a dead mount that would block the whole process.
- * It has one access under way at a time, so that the database keeps its threads.
+ * Tests the files that a reload will read, because reading from a dead mount would block the whole
+ * process. It tests one file at a time, so that the database keeps its threads.
  */
 export class FileProbe {
   readonly #flags: readonly string[];
@@ -24,7 +24,7 @@ export class FileProbe {
     this.#env = env;
   }
 
-  /** Resolves to a file that does not answer in time, or to null. A missing file answers. */
+  /** Resolves to a file whose access times out, or to null. A missing file does not count. */
   silentFile(): Promise<string | null> {
     const running = (this.#running ??= this.#tryAll().finally(() => (this.#running = null)));
     return new Promise((resolve, reject) => {
@@ -62,7 +62,7 @@ export class FileProbe {
         await file.read(Buffer.alloc(1), 0, 1, 0).finally(() => file.close());
       }
     } catch {
-      // The reload reports this failure in its own words.
+      // The reload reports this failure itself.
     }
   }
 }

@@ -38,7 +38,7 @@ function missingMounts(planned = "/etc/fstab", mounted = "/proc/self/mountinfo")
     mounts.some(
       (mount) =>
         mount.point === point &&
-        // A line may ask for just that, to change the options of a folder.
+        // A line of /etc/fstab may bind a folder onto itself on purpose, to change its options.
         (!isBoundOntoItself(mount, mounts) || (source[0] === "/" && realPathOf(source) === point)),
     );
   return rowsOf(planned).flatMap(([source = "", point = ""]) => {

@@ -69,8 +69,8 @@ export class ProcessIdentities {
   }
 
   /**
-   * Returns the place of a process, or null if it must wait for a sponsor. A process that belongs
-   * to the cluster never waits: it may hold votes.
+   * Returns the identity of a process, or null if it must wait for a running one to join through. A
+   * process that belongs to the cluster never waits, because it may hold votes.
    */
   async of(number: number, sponsor: JoinSponsor | null): Promise<ProcessPosition | null> {
     const [members, firstId] = [await this.#members(), await this.#firstId()];

@@ -27,7 +27,7 @@ type OnFile = (bytes: number) => Promise<void> | void;
 
 /** Interval of the attempts to start a repair. */
 const retryMs = 2000;
-/** Interval of the looks for files in which a reader has met damage. */
+/** Interval of the checks for files in which a read has found damage. */
 const suspectsMs = 1000;
 /** Timers of Node.js cannot wait for longer than 24 days. */
 const delayMaxMs = 86_400_000;
@@ -38,7 +38,7 @@ const delayMaxMs = 86_400_000;
  */
 export class Scrubber {
   readonly #options: ScrubberOptions;
-  /** Damage by its sentence. It is kept even if a compaction replaces the file. */
+  /** The damage found so far, by its description. It stays if a compaction replaces the file. */
   readonly #found = new Map<string, FoundDamage>();
   #repairing: Promise<void> | null = null;
 

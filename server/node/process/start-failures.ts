@@ -59,7 +59,7 @@ export function mayAdviseMove(error: unknown): boolean {
     : error instanceof MembershipRefusal && error.code !== "other";
 }
 
-/** Returns a failure of the start with the setting or the file that has caused it. */
+/** Adds to a failure of the start the setting or the file that has caused it. */
 export function explained(error: unknown, config: Config): unknown {
   const listening = listenErrorIn(error);
   if (listening !== null) {

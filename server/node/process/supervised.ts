@@ -11,7 +11,7 @@ import type { SettingsFile } from "../../base/config/settings-file.ts";
 import { memoryLimit } from "../../base/runtime/machine-limits.ts";
 import { systemTimers } from "../../base/runtime/timers.ts";
 
-/** The place of a process among those of its machine. */
+/** The position and the identity of a process among those of its machine. */
 export interface ProcessPosition {
   readonly number: number;
   /** Number of processes that share the budgets of the machine. */
@@ -48,10 +48,7 @@ export interface ProcessReport {
   readonly isReader: boolean;
 }
 
-/**
- * The exit code with which a process tells its supervisor that the cluster has removed it. Node.js
- * itself has no such code.
- */
+/** The exit code of a process that the cluster has removed. Node.js itself never uses it. */
 export const removedExitCode = 99;
 
 const reportEveryMs = { starting: 100, serving: 1000 };
@@ -59,7 +56,7 @@ const reportEveryMs = { starting: 100, serving: 1000 };
 let latest: JoiningProcesses = { newcomers: [] };
 
 /** Returns the ids of the processes that have yet to join the cluster. */
-export function newcomerIds(firstId: NodeId): readonly string[] {
+export function joiningIds(firstId: NodeId): readonly string[] {
   return latest.newcomers.map((number) => idOfProcess(firstId, number));
 }
 
@@ -76,14 +73,14 @@ export async function receiveAssignment(): Promise<Assignment> {
 }
 
 /** Sends each change of the state to the supervisor. */
-export function keepReporting(look: () => ProcessReport, sent = ""): void {
-  const report = look();
+export function keepReporting(currentReport: () => ProcessReport, sent = ""): void {
+  const report = currentReport();
   const text = JSON.stringify(report);
   if (text !== sent) {
     process.send?.(report, () => {});
   }
   const pauseMs = reportEveryMs[report.activity.type === "serving" ? "serving" : "starting"];
-  systemTimers.after(pauseMs, () => keepReporting(look, text));
+  systemTimers.after(pauseMs, () => keepReporting(currentReport, text));
 }
 
 /** Returns the settings of one process, given those of the machine and its memory. */

@@ -37,12 +37,12 @@ export interface SupervisorOptions {
 
 /** The state of one process. */
 type State =
-  /** It starts as soon as it has a place. */
+  /** It starts as soon as its identity is known. */
   | { readonly type: "due" }
   | { readonly type: "running"; readonly child: SupervisedChild; report: ProcessReport | null }
   /** It has ended, and is due again after a pause. */
   | { readonly type: "resting" }
-  /** It has ended for a reason that a restart would not mend. A reload makes it due again. */
+  /** It has ended for a reason that a restart would not fix. A reload makes it due again. */
   | { readonly type: "failed" }
   | { readonly type: "removed" };
 
@@ -62,7 +62,7 @@ export function restartPauseMs(lastPauseMs: number, ranMs: number): number {
   return ranMs >= steadyMs ? first : Math.min(max, Math.max(first, 2 * lastPauseMs));
 }
 
-/** Returns the activity of a machine: that of the process with the most of its start ahead. */
+/** Returns the activity of a machine: that of the process whose start is least advanced. */
 export function activityOfAll(activities: ReadonlyMap<number, Activity>): Activity {
   const order = ["working", "settling", "waiting", "serving"];
   const [first] = [...activities].sort(
@@ -77,8 +77,8 @@ export function activityOfAll(activities: ReadonlyMap<number, Activity>): Activi
 }
 
 /**
- * Runs the nodes of a machine as child processes, and stands for all of them towards signals and
- * the service manager. It opens no port. The failure of one process never ends another.
+ * Runs the nodes of a machine as child processes. It handles signals and the service manager for
+ * all of them, and opens no port. The failure of one process never ends another.
  */
 export class ProcessSupervisor {
   readonly #options: SupervisorOptions;
@@ -89,12 +89,12 @@ export class ProcessSupervisor {
   readonly #manager: ServiceManager;
   readonly #states = new Map<number, State>();
   readonly #pausesMs = new Map<number, number>();
-  /** The passing on of the output of each process's latest run. */
+  /** For each process, resolves when the output of its latest run has been copied. */
   readonly #relays = new Map<number, Promise<unknown>>();
   #reloaded: Config;
   /** The processes that have yet to join the cluster. */
   #newcomers: readonly number[] = [];
-  /** Resolves when the checks and all earlier looks for due processes have ended. */
+  /** Resolves when the initial checks and all earlier attempts to start processes have ended. */
   #starting: Promise<void> = Promise.resolve();
   /** Whether any process has taken part in the cluster. */
   #hasEntered = false;
@@ -152,7 +152,7 @@ export class ProcessSupervisor {
     }
   }
 
-  /** Stops all processes at once, and then ends this one. Further calls do not hurry it. */
+  /** Stops all processes at once, and then ends this one. Further calls have no effect. */
   async stop(reason: string): Promise<void> {
     if (this.#isStopping) {
       this.#log.info({ signal: reason }, "already stopping");

@@ -142,7 +142,7 @@ export class DiskUpkeep {
     }
   }
 
-  /** Deletes the old turns first, because they keep the payload files to which they point. */
+  /** Deletes old journal records first, because they keep the payload files that they refer to. */
   async #collect(): Promise<void> {
     await this.#untilStateIsWritten();
     const longLog = this.#cluster.longLog();

@@ -23,7 +23,7 @@ const segmentsKept = 60;
 const lowBytesMax = 1024 * 1024;
 const measureMs = 250;
 
-/** Gives the log entries that this node proposes their stamps; see storage/feed/README.md. */
+/** Stamps the log entries that this node proposes; see storage/feed/README.md. */
 export class FeedStamps {
   /** The changes that the archive has, as far as this node knows. */
   archived: ArchiveMarks = { revision: 0, namespaces: [] };

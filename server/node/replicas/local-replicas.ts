@@ -50,7 +50,7 @@ export interface ReplicasHome {
   readonly terms?: TermStore;
   readonly identity?: { readonly featureLevel: FeatureLevel };
   readonly damage: KnownDamage & { readonly isFound?: boolean };
-  /** The room that the disk has for the long log. Omitted if the disk cannot become full. */
+  /** The free disk space for the long log. Omitted if the disk cannot become full. */
   readonly space?: { readonly longLogBytes: number };
 }
 
@@ -77,7 +77,7 @@ export interface LocalReplicasOptions {
   readonly loadOf: MultiRaftOptions["loadOf"];
   /** Whether the entries of some shard are traced. */
   readonly isTraced?: () => boolean;
-  /** Those who wait for the revisions of namespaces. */
+  /** Is told of new revisions of namespaces, for which reads and watches wait. */
   readonly namespaces?: {
     readonly isWatched: boolean;
     isAwaited(shard: ShardId): boolean;
@@ -292,7 +292,7 @@ export class LocalReplicas implements NodeReplicas {
   }
 
   /** Returns whether other shards may be copying the rows of a shard after a recovery. */
-  #isAstray(shard: ShardId): boolean {
+  #isMisaligned(shard: ShardId): boolean {
     const { map = null, recovery = null } = this.#meta ?? {};
     const machine = recovery && this.multiRaft.replica(shard)?.machine;
     const isData = machine instanceof KvStateMachine;
@@ -363,8 +363,8 @@ export class LocalReplicas implements NodeReplicas {
       },
       historyBytes: () => this.#historyBytes(shard),
       isWatched: () => hub.sinkCount > 0,
-      isTimeStopped: () => hasRecords(this.#meta?.restore ?? null) || this.#isAstray(shard),
-      isStandby: () => this.#meta?.restore?.standby !== undefined && !this.#isAstray(shard),
+      isTimeStopped: () => hasRecords(this.#meta?.restore ?? null) || this.#isMisaligned(shard),
+      isStandby: () => this.#meta?.restore?.standby !== undefined && !this.#isMisaligned(shard),
       stamp: () => this.stamps.of(shard),
       clusterLevel: () => this.#meta?.map?.featureLevel ?? firstFeatureLevel,
       onChanges: (index, events) => hub.publish({ shard, index, events }),

@@ -137,10 +137,7 @@ function sameRoutes(a: ClusterMap, b: ClusterMap): boolean {
   );
 }
 
-/**
- * Compares lists of tokens. Most new maps contain the same list objects, so the objects are
- * compared first.
- */
+/** Compares lists of tokens, first by identity, because most new maps reuse the same lists. */
 function sameTokens(a: readonly number[], b: readonly number[]): boolean {
   return a === b || (a.length === b.length && a.every((token, index) => token === b[index]));
 }

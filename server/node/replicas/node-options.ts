@@ -56,9 +56,7 @@ export interface ClusterNodeOptions extends Omit<
   readonly isDiskExhausted?: () => boolean;
   /** Returns the addresses of this node. They are final once `start()` has been called. */
   readonly addresses: () => NodeAddresses;
-  /**
-   * Returns the number of milliseconds since the replica last received a message from its leader.
-   */
+  /** Returns the milliseconds since the replica last received a message from its leader. */
   readonly stalenessMs: (replica: Replica) => number;
   /** Returns the total time for which the event loop was idle, if it is a real one. */
   readonly idleMs?: () => number;
@@ -106,10 +104,7 @@ export type ClusterNodeEvents = Pick<
   /** Called for each replica whose rows do not match its digest. */
   readonly onWrongRows?: (shard: ShardId) => void;
   readonly onTick: (elapsedTicks: number) => void;
-  /**
-   * Called for changes that an operator may want to know about, such as a step of a
-   * reconfiguration.
-   */
+  /** Called for changes that an operator may want to know about, such as a moved replica. */
   readonly onEvent?: (event: ClusterEvent) => void;
   /**
    * Called when a reconfiguration that removes this node has moved all its replicas away. The

@@ -16,9 +16,9 @@ export interface RaiseOptions {
 }
 
 /**
- * Returns the raise with which a shard goes on after an outage. Its voters may run on copies of
- * their directories, and would then use the revisions of lost writes again. Nobody can tell, so the
- * raise must do no harm if they do not.
+ * Returns how a shard raises its revisions after an outage. Its voters may have been started from
+ * copies of their directories, and would then reuse the revisions of lost writes. That cannot be
+ * detected, so the raise must also be harmless after an ordinary outage.
  */
 export function raiseOf({
   level,

@@ -27,14 +27,14 @@ export interface WrongReplica {
   readonly difference: string;
 }
 
-/** The reading of one replica. */
+/** The scrub of one replica that is in progress. */
 interface Running {
   readonly replica: Replica;
   readonly check: RowCheck;
   readonly pass: RowPass;
 }
 
-/** The bytes for which a row counts besides its own, because it costs processor time. */
+/** Extra bytes that each row counts toward the rate, because it costs processor time. */
 const rowBytes = 1024;
 /** The rows of one step. Requests wait while the event loop handles them. */
 const stepRows = { min: 64, max: 1024 };
@@ -47,9 +47,7 @@ const retryMs = 60_000;
  */
 export class RowScrub {
   readonly #options: RowScrubOptions;
-  /**
-   * The time of the next pass over each state. A state without one is due, unless it is verified.
-   */
+  /** The time of each state's next pass. A state without one is due, unless it is verified. */
   readonly #dueMs = new WeakMap<RowCheck, number>();
   readonly #reported = new WeakSet<RowCheck>();
   #running: Running | null = null;

@@ -8,7 +8,7 @@ import type { PortConnection } from "./connection.ts";
 const callsMax = 256;
 /** Estimated processor time of reading from a connection again. */
 const readMs = 0.1;
-/** Interval at which a connection with unsent bytes is looked at. */
+/** Interval at which a connection with unsent bytes is checked. */
 const unsentMs = 20;
 
 /** HTTP/2 reads from the handle of a socket, so `pause` does not stop it. */

@@ -16,12 +16,12 @@ const unusedMs = 1000;
 const noticeMs = 500;
 const displaced = own("Unavailable", "another connection needs the memory; connect again");
 
-/** A call that its connection looks after. */
+/** A call in progress, as its connection sees it. */
 export interface OpenCall {
   /** Whether the call may stay as long as its client likes. */
   readonly isEndless: () => boolean;
-  /** Called every second. */
-  look(nowMs: number): void;
+  /** Enforces the time limits of the call. Called every second. */
+  checkTimeouts(nowMs: number): void;
   /** Ends the call. */
   stop(reason: EtcdError): void;
   /** Called when the call or its connection has closed. Later calls have no effect. */

@@ -55,7 +55,7 @@ const emptyRequest = schema.lookupType("EmptyRequest");
 /** Time for which a call that requires a leader waits for one. */
 const leaderWaitMs = 2000;
 /** Number of seconds without a leader after which a stream that requires one fails. */
-const leaderlessLooksMax = 3;
+const leaderlessSecondsMax = 3;
 
 function credentialsOf({ headers, connection }: RequestHead): Credentials {
   return { token: tokenOf(headers), certified: connection.certificate?.name ?? null };
@@ -72,7 +72,7 @@ function refusesClient(thrown: unknown): boolean {
   return [invalidToken, wrongPassword, denied].some((each) => each === etcdErrorOf(thrown));
 }
 
-/** Takes each request to one port through its checks to its method. */
+/** Checks each request that arrives at one port, and runs its method. */
 export class Dispatcher {
   readonly browsers: BrowserFilter;
   readonly accounts: ClientAccounts;
@@ -195,11 +195,11 @@ export class Dispatcher {
     };
     const open: OpenCall = {
       isEndless: () => method?.isStream === true || call.isLasting,
-      look: (nowMs) => {
+      checkTimeouts: (nowMs) => {
         if (connection.retired !== null && call.isLasting) {
           rpc.fail(connection.retired);
         }
-        if (rpc.look(nowMs)) {
+        if (rpc.checkTimeouts(nowMs)) {
           instruments.httpConnectionsCut.inc({ reason: "stalled" }, 1);
         }
       },
@@ -215,7 +215,7 @@ export class Dispatcher {
     connection.calledMs = begunMs;
     wire.output.on("close", open.closed);
     this.#admit(head, rpc, run).then(finished, async (thrown: unknown) => {
-      // Clients give up after a refusal, although the promotion brings their users.
+      // Clients give up after a refusal, although a standby will have their users once promoted.
       const isEarly = method !== null && refusesClient(thrown) && this.#parts.view.isRestoring();
       const pause = chargeFailure(rpc, thrown);
       if (pause !== null) {
@@ -332,14 +332,14 @@ export class Dispatcher {
   /** Fails a stream when its namespace is deleted, or when it needs a leader and has none. */
   #supervise(rpc: Rpc, namespace: Namespace, needsLeader: boolean): void {
     let looks = 0;
-    rpc.onLook = () => {
+    rpc.onTick = () => {
       looks = needsLeader && !this.#hasLeader(namespace) ? looks + 1 : 0;
       try {
         namespace.checkExists();
       } catch (thrown) {
         this.#fail(rpc, thrown);
       }
-      if (looks >= leaderlessLooksMax) {
+      if (looks >= leaderlessSecondsMax) {
         rpc.fail(etcdErrors.noLeader);
       }
     };

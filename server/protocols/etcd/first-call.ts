@@ -17,7 +17,7 @@ const huffmanFlag = 0x80;
 /** The beginnings of `http://` and `https://` in HPACK's Huffman code. */
 const schemes = ["9d29aee30c", "9d29ad1718"].map((hex) => Buffer.from(hex, "hex"));
 /** Time after which a connection without a call is passed on as it is. */
-const patienceMs = 1000;
+const firstCallTimeoutMs = 1000;
 /** More than a client can send before it has received the server's settings and any answer. */
 const heldBytesMax = 256 * 1024;
 
@@ -26,7 +26,7 @@ export function repairFirstCall(socket: Socket, streamsMax: number, ready: () =>
   let bytes = Buffer.alloc(0);
   let next = prefaceBytes;
   let [isGreeted, isAcknowledged, isDue] = [false, false, false];
-  const timer = systemTimers.after(patienceMs, () => {
+  const timer = systemTimers.after(firstCallTimeoutMs, () => {
     isDue = true;
     passOnIfDue();
   });

@@ -4,7 +4,7 @@ import { createServer, type DetailedPeerCertificate, type Server, type TLSSocket
 import type { LiveCertificate } from "../../../cluster/transport/certificate.ts";
 import type { PortConnection, ShownCertificate } from "./connection.ts";
 
-/** Receives the socket above TLS, if there is TLS, and the protocol of its client. */
+/** Receives the socket, decrypted if there is TLS, and the protocol of its client. */
 type Ready = (socket: Socket, isHttp2: boolean) => void;
 
 /** A connection of HTTP/2 begins with these bytes, and no method of HTTP/1.1 does. */

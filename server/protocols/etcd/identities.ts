@@ -14,7 +14,7 @@ import type { Principal } from "../../base/api/principal.ts";
 import type { Call } from "../../data/keyspace/call.ts";
 import { type EtcdError, etcdErrors } from "./errors.ts";
 
-/** The evidence of who a client is. A token counts before a certificate. */
+/** The proof of who a client is. A token takes precedence over a certificate. */
 export interface Credentials {
   readonly token: string | null;
   /** The common name in a verified client certificate. */

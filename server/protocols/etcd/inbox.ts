@@ -12,10 +12,10 @@ const pausedBytes = smallBytes + 64 * 1024;
 export interface InboxOwner {
   readonly call: PortCall;
   /** Time that a client has to complete a message. */
-  readonly patienceMs: number;
+  readonly messageTimeoutMs: number;
   /** Returns the time for which the call may still wait for room. */
   waitMs(): number;
-  /** Called if the call cannot wait, because too many others do. */
+  /** Called if the call is refused because too many others are waiting. */
   crowded(): void;
 }
 
@@ -75,7 +75,7 @@ export class Inbox {
   /** Resolves to the next message, or to null when the client sends no more or after `close`. */
   async next(): Promise<Buffer | null> {
     const { reader } = this.#wire;
-    const { call, patienceMs } = this.#owner;
+    const { call, messageTimeoutMs } = this.#owner;
     this.#last?.release();
     call.unreserve();
     while (!this.#isClosed) {
@@ -97,7 +97,7 @@ export class Inbox {
         break;
       }
       if (reader.bufferedBytes + this.#reservedBytes > 0) {
-        this.dueMs = Math.min(this.dueMs, performance.now() + patienceMs);
+        this.dueMs = Math.min(this.dueMs, performance.now() + messageTimeoutMs);
       }
       await new Promise<void>((resolve) => {
         this.#wake = resolve;

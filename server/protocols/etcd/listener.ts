@@ -108,7 +108,7 @@ export class EtcdListener {
   readonly #connections = new Set<PortConnection>();
   readonly #ofSocket = new WeakMap<Socket, PortConnection>();
   #port: number;
-  #look: Timer | null = null;
+  #checkTimeouts: Timer | null = null;
 
   constructor(parts: EtcdParts, { namespace, port }: EtcdPort) {
     this.namespace = namespace;
@@ -161,11 +161,11 @@ export class EtcdListener {
     );
     await closed;
     timer.cancel();
-    this.#look?.cancel();
+    this.#checkTimeouts?.cancel();
   }
 
   #planLook(): void {
-    this.#look = systemTimers.after(lookMs, () => {
+    this.#checkTimeouts = systemTimers.after(lookMs, () => {
       this.#planLook();
       const nowMs = performance.now();
       this.#entrance.makeRoom(this.#connections, nowMs);
@@ -178,7 +178,7 @@ export class EtcdListener {
         }
         const { calls, idleUntilMs, socket } = connection;
         retireIfExpired(connection);
-        calls.forEach((call) => call.look(nowMs));
+        calls.forEach((call) => call.checkTimeouts(nowMs));
         if (calls.size === 0 && nowMs > idleUntilMs) {
           socket.destroy();
         }

@@ -4,8 +4,8 @@ import type { FairScheduler } from "../shared/fair-scheduler.ts";
 import { Call, type CallOrigin, type ListenerParts } from "../../data/keyspace/call.ts";
 
 /**
- * Counts the memory of requests before they run. It is apart from the node's budget, so requests
- * that wait cannot take the memory that those before them need to finish.
+ * Counts the memory of requests before they run. It is separate from the node's budget, so waiting
+ * requests cannot take the memory that running ones need to finish.
  */
 export class PendingCalls {
   /** Calls that wait, and the bytes that their clients have sent ahead. */
@@ -31,13 +31,11 @@ const restingBytes = 6 * 1024;
 /** A client whose pending calls hold this much memory counts as a heavy user of it. */
 const crowdingBytes = 1024 * 1024;
 
-/**
- * A call on an etcd port. It takes part in the rotation of clients, and can wait before it runs.
- */
+/** A call on an etcd port. It takes turns with other clients, and can wait before it runs. */
 export class PortCall extends Call {
-  /** Whether the call needs so little while it waits that only memory limits its kind. */
+  /** Whether the call waits so cheaply that only memory limits the number of such calls. */
   isLight = false;
-  /** Tells the connection that the call has begun or ceased to keep its stream for long. */
+  /** Tells the connection that the call has become long-lived, or has ceased to be so. */
   readonly countLasting: (change: 1 | -1) => void;
   readonly #options: PortCallOptions;
   readonly #account: Account;
@@ -72,10 +70,7 @@ export class PortCall extends Call {
     this.countLasting(1);
   }
 
-  /**
-   * Sets the bytes that the call holds while it waits. Returns false if pending calls have used up
-   * their memory.
-   */
+  /** Sets the bytes that the call holds while it waits. Returns false at the limit. */
   countWaiting(bytes: number): boolean {
     this.#waiting?.holding.release();
     if (bytes === 0) {

@@ -27,11 +27,11 @@ export class Rpc {
   /** The status with which the call has ended. Null until then. */
   outcome: GrpcCode | null = null;
   /** Called every second while the call lasts. */
-  onLook: (() => void) | null = null;
+  onTick: (() => void) | null = null;
   /** Time at which the client stops waiting for the end of the call. */
   deadlineMs = Infinity;
   readonly #wire: CallWire;
-  readonly #patienceMs: number;
+  readonly #messageTimeoutMs: number;
   readonly #waitMsMax: number;
   readonly #requestBytesMax: number;
   readonly #inbox: Inbox;
@@ -46,22 +46,22 @@ export class Rpc {
 
   /** `onCrowded` is called if the call is refused while many others of its client wait. */
   constructor(wire: CallWire, call: PortCall, limits: RpcLimits, onCrowded: () => void) {
-    const patienceMs = limits.bodyTimeoutMs;
+    const messageTimeoutMs = limits.bodyTimeoutMs;
     this.#wire = wire;
     this.call = call;
-    this.#patienceMs = patienceMs;
+    this.#messageTimeoutMs = messageTimeoutMs;
     this.#waitMsMax = limits.requestTimeoutMaxMs;
     this.#requestBytesMax = limits.etcdRequestBytesMax;
     const crowded = (): void => {
       const { isCrowding } = call;
       this.fail(noRoom);
-      // Nothing counts this call, so it must not wait for its client.
+      // This call counts toward no limit, so it must not wait for its client.
       soon(() => wire.output.destroy());
       if (isCrowding) {
         onCrowded();
       }
     };
-    this.#inbox = new Inbox(wire, { call, patienceMs, waitMs: () => this.#waitMs, crowded });
+    this.#inbox = new Inbox(wire, { call, messageTimeoutMs, waitMs: () => this.#waitMs, crowded });
   }
 
   /** The time for which the call may wait for room. */
@@ -114,13 +114,13 @@ export class Rpc {
 
   /** Resolves to whether the request is small, as soon as its first bytes show that. */
   isSmall(): Promise<boolean> {
-    this.#inbox.dueMs = performance.now() + this.#patienceMs;
+    this.#inbox.dueMs = performance.now() + this.#messageTimeoutMs;
     return this.#inbox.isNextSmall();
   }
 
   /** Resolves to the only message of a call that is not a stream. */
   async receiveOnly(type: protobuf.Type): Promise<object> {
-    this.#inbox.dueMs = performance.now() + this.#patienceMs;
+    this.#inbox.dueMs = performance.now() + this.#messageTimeoutMs;
     const bytes = await this.#inbox.next();
     if (bytes !== null) {
       this.call.meter?.countIn(bytes.length);
@@ -165,7 +165,7 @@ export class Rpc {
         return;
       }
       this.#drained = Promise.withResolvers();
-      this.#sendByMs = performance.now() + this.#patienceMs;
+      this.#sendByMs = performance.now() + this.#messageTimeoutMs;
     }
     this.#sendByMs += bytes.length / slowestBytesPerMs;
     this.#awaited += 1;
@@ -182,7 +182,7 @@ export class Rpc {
       this.call.meter?.countOut(piece.length);
       if (this.outcome === null && piece.length > 0 && !this.#wire.write(piece)) {
         this.#drained = Promise.withResolvers();
-        const waitMs = this.#patienceMs + output.writableLength / slowestBytesPerMs;
+        const waitMs = this.#messageTimeoutMs + output.writableLength / slowestBytesPerMs;
         this.#sendByMs = performance.now() + waitMs;
         output.once("drain", () => this.#onDrain());
         await this.#drained.promise;
@@ -214,7 +214,7 @@ export class Rpc {
     this.call.meter?.countOut(bytes.length);
     this.#wire.end(bytes);
     this.#isAnswered = true;
-    this.#finish("OK", this.#patienceMs + bytes.length / slowestBytesPerMs);
+    this.#finish("OK", this.#messageTimeoutMs + bytes.length / slowestBytesPerMs);
   }
 
   /** The form of the long lists in an answer. */
@@ -235,7 +235,7 @@ export class Rpc {
   end(): void {
     if (this.outcome === null) {
       this.#wire.end(null);
-      this.#finish("OK", this.#patienceMs);
+      this.#finish("OK", this.#messageTimeoutMs);
     }
   }
 
@@ -247,13 +247,13 @@ export class Rpc {
       if (this.#drained !== null && this.call.hold(output.writableLength) !== null) {
         soon(() => output.destroy());
       }
-      this.#finish(error.code, this.#drained === null ? lingerMs : this.#patienceMs);
+      this.#finish(error.code, this.#drained === null ? lingerMs : this.#messageTimeoutMs);
     }
   }
 
   /** Records that the caller has sent a whole answer by itself. */
   answered(outcome: GrpcCode): void {
-    this.#finish(outcome, this.#patienceMs);
+    this.#finish(outcome, this.#messageTimeoutMs);
   }
 
   /** Records that the stream or its connection has closed. */
@@ -273,7 +273,7 @@ export class Rpc {
   }
 
   /** Enforces the time limits. Returns true if it has cut off a client that does not read. */
-  look(nowMs: number): boolean {
+  checkTimeouts(nowMs: number): boolean {
     if (nowMs > this.#sendByMs) {
       this.#wire.output.destroy();
       return true;
@@ -282,7 +282,7 @@ export class Rpc {
       this.fail(new EtcdError("DeadlineExceeded", "context deadline exceeded"));
     }
     if (this.outcome === null) {
-      this.onLook?.();
+      this.onTick?.();
     }
     return false;
   }

@@ -55,7 +55,7 @@ function viewOf(node: ClusterNode, nodeId: NodeId): MemberView {
     map: () => node.meta.newestMap,
     isClosed: node.meta.isClosed,
     isRestoring: () => isRestoring(node.meta.restore),
-    // Clients of etcd know no halts. For them, a namespace that has halted has no leader.
+    // The protocol of etcd has no halted state, so a halted namespace is shown as leaderless.
     leaderOf: (shard) => (node.majorities.haltOf(shard) === null ? node.leaderOf(shard) : null),
     termOf: (shard) => node.leaders.term(shard),
     indexesOf: (shard) => {

@@ -51,7 +51,7 @@ import { enqueueRoutes } from "./queues/enqueue.ts";
 import { requeueRoutes } from "./queues/requeue.ts";
 import { queueRoutes } from "./queues/routes.ts";
 import { restoreRoutes } from "./restore/routes.ts";
-import { manyRoutes } from "./batch/routes.ts";
+import { batchRoutes } from "./batch/routes.ts";
 import { describeRoutes } from "./node/openapi.ts";
 import { referenceRoutes } from "./node/reference-routes.ts";
 import { BrokenRequests } from "./kit/broken-requests.ts";
@@ -101,15 +101,12 @@ export interface App {
 const headersBytesMax = 16 * 1024;
 /** Additional room in the headers for a JWT, on a node with an issuer. */
 const jwtBytes = 16 * 1024;
-/**
- * Maximum length of a path. The router refuses longer paths. Every allowed key fits, even if each
- * of its bytes is percent-encoded.
- */
+/** Maximum length of a path. Every allowed key fits, even if each byte is percent-encoded. */
 const pathCharactersMax = headersBytesMax;
 const timeoutCheckMs = 1000;
 const keyRoutes = [
   kvRoutes,
-  manyRoutes,
+  batchRoutes,
   combinedRoutes,
   watchRoutes,
   lockRoutes,
@@ -325,8 +322,7 @@ function addFirstHook(
  * would wait for them forever.
  */
 function silentConnections(server: Server): ReadonlyMap<string, Socket> {
-  // With TLS, the socket of a request is not the socket of the event "connection", but both have
-  // the same remote address.
+  // With TLS, a request's socket is not that of "connection", but has the same remote address.
   const addressOf = ({ remoteAddress, remotePort }: Socket) => `${remoteAddress} ${remotePort}`;
   const silent = new Map<string, Socket>();
   server.on("connection", (socket) => {
@@ -371,8 +367,7 @@ function createFastify(
     schemaController: noCompilers,
     routerOptions: {
       maxParamLength: pathCharactersMax,
-      // Fastify's query parser is not needed: routes parse their queries with `queryForm`
-      // (query.ts).
+      // Routes parse their queries themselves, with `queryForm`.
       querystringParser: () => noQuery,
     },
     frameworkErrors: (error, request, reply) => answerProblem(error, request, reply, log),

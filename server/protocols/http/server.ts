@@ -5,18 +5,13 @@ import { advertised, listenHost } from "../../base/config/addresses.ts";
 import { pause, soon, systemTimers as timers } from "../../base/runtime/timers.ts";
 import { type App, type AppOptions, buildApp } from "./app.ts";
 
-/**
- * Maximum time for which a draining server waits for idle connections to send their last request.
- */
+/** Longest wait of a draining server for idle connections to send their last request. */
 const drainMaxMs = 2000;
 const drainPollMs = 20;
 
 /** Maximum duration of an iteration of the event loop that counts as idle. */
 const quietIterationMs = 0.2;
-/**
- * The server closes its listener only after no client has connected for this time; see
- * `quietMoment`.
- */
+/** The listener closes only after no client has connected for this time; see `quietMoment`. */
 const settleMs = 20;
 const settleMaxMs = 500;
 

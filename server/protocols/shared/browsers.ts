@@ -4,10 +4,7 @@ import { hostname } from "node:os";
 import { type ErrorCode, ServiceError } from "../../base/api/errors.ts";
 import type { Config } from "../../base/config/config.ts";
 
-/**
- * Headers that prevent browsers from treating a stored value as a page or a script of this node's
- * origin.
- */
+/** Headers that keep browsers from treating a stored value as a page or script of this origin. */
 export const inertHeaders: readonly string[] = [
   "X-Content-Type-Options",
   "nosniff",
@@ -45,10 +42,7 @@ const preflightMaxAgeSeconds = 600;
  * Clients that are not browsers send only `Host`.
  */
 export class BrowserFilter {
-  /**
-   * Names of this node without ports. `.example.com` includes all subdomains, and `*` is every
-   * name.
-   */
+  /** Names of this node, without ports. `.example.com` includes subdomains; `*` is every name. */
   readonly #names: readonly string[];
   readonly #origins: ReadonlySet<string>;
   readonly #onRefused: (code: ErrorCode) => void;

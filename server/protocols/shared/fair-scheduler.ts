@@ -7,7 +7,7 @@ interface Waiting {
   readonly account: Account;
   /** Whether the next piece of work is so short that others can begin together with it. */
   readonly isShort: boolean;
-  /** Whether the next piece of work passes a crowd of the same client, because it cannot wait. */
+  /** Whether the next piece of work cannot wait, and overtakes the same client's other work. */
   readonly isUrgent?: boolean;
   /** Begins the next piece of work. Returns whether another piece can begin, too. */
   beginNext(): boolean;
@@ -42,7 +42,7 @@ export function schedulerOf(budget: Budget): FairScheduler {
 export class FairScheduler {
   /** Work that can begin. The client whose slice is next comes first. */
   readonly #waiting = new Map<Account, Set<Waiting>>();
-  /** The urgent part of that work, for the clients with a crowd. No set is empty. */
+  /** The urgent part of that work, for clients with much waiting work. No set is empty. */
   readonly #urgent = new Map<Account, Set<Waiting>>();
   /** Whether a round is planned or running. */
   #hasRound = false;

@@ -112,7 +112,7 @@ export class HealthExaminer {
     });
     const views = [viewOf(nodeId, own), ...[...reports].map((each) => viewOf(...each))] as const;
     const combined = combine({ views, foreignUrls: [], silences: new Map() });
-    // A node that a newer map has removed is no stranger.
+    // A node that a newer map has removed does not count as unknown.
     const state = withLoads({ ...combined, strangers: [] }, loadsOf(jsonLoads(loads)));
     reports.set(nodeId, own);
     const unreported = state.nodes.filter(({ id, isUp }) => isUp && !reports.has(id));

@@ -81,21 +81,23 @@ export class AlignmentRound {
         statuses.set(id, await this.#peer(id).status());
       }
     }
-    const astray = new Map([...statuses].filter(([id, it]) => mayDifferFromMap(this.#map, id, it)));
+    const misaligned = new Map(
+      [...statuses].filter(([id, it]) => mayDifferFromMap(this.#map, id, it)),
+    );
     // The reconfiguration ends its own move, and compares the rows before it purges them.
     const ownerless = [...statuses].flatMap(([shard, { transfer }]) => {
       const isOfReconfiguration =
         transfer?.move.id === attempt?.id && transfer?.move.to !== transfer?.move.from;
       return transfer === null || isOfReconfiguration ? [] : [{ shard, transfer }];
     });
-    if (astray.size + ownerless.length === 0) {
+    if (misaligned.size + ownerless.length === 0) {
       return true;
     }
     if (moving.length === 0) {
       // Nothing is changed before the meta shard has confirmed this node's map.
       await this.#newId();
-      await this.#align(astray, statuses);
-      for (const { shard, transfer } of astray.size === 0 ? ownerless : []) {
+      await this.#align(misaligned, statuses);
+      for (const { shard, transfer } of misaligned.size === 0 ? ownerless : []) {
         await this.#abandon(shard, transfer);
       }
     }
@@ -140,13 +142,13 @@ export class AlignmentRound {
   }
 
   /** Gives each of these shards the rows that it lacks, and then the arcs of the map. */
-  async #align(astray: Statuses, statuses: Statuses): Promise<void> {
+  async #align(misaligned: Statuses, statuses: Statuses): Promise<void> {
     const { shards } = this.#map;
-    const holdings = astray.size === 0 ? null : await this.#holdings(astray, statuses);
+    const holdings = misaligned.size === 0 ? null : await this.#holdings(misaligned, statuses);
     if (holdings === null) {
       return;
     }
-    const takers = [...holdings].filter(([shard]) => astray.has(shard));
+    const takers = [...holdings].filter(([shard]) => misaligned.has(shard));
     for (const [shard, holding] of takers) {
       if (!(await this.#refill(shard, holding, holdings))) {
         return;
@@ -197,14 +199,15 @@ export class AlignmentRound {
   }
 
   /**
-   * Reads the shards that may have rows of other shards. Resolves to null if a shard that is astray
-   * had to end a move first, or must end a transaction from before the recovery.
+   * Reads the shards that may have rows of other shards. Resolves to null if a shard whose arcs
+   * differ from the map had to end a move first, or must end a transaction from before the
+   * recovery.
    */
-  async #holdings(astray: Statuses, all: Statuses): Promise<Map<ShardId, ArcHolding> | null> {
+  async #holdings(misaligned: Statuses, all: Statuses): Promise<Map<ShardId, ArcHolding> | null> {
     const holdings = new Map<ShardId, ArcHolding>();
     let isReady = true;
     for (const [shard, { lastMove, transfer }] of all) {
-      if (!astray.has(shard) && transfer?.stage !== "released") {
+      if (!misaligned.has(shard) && transfer?.stage !== "released") {
         continue;
       }
       const holding = await this.#peer(shard).holding();
@@ -213,9 +216,9 @@ export class AlignmentRound {
       if (status.lastMove !== lastMove) {
         return null;
       }
-      if (astray.has(shard) && (oldestStamp ?? Infinity) < this.#options.recoveryFloor()) {
+      if (misaligned.has(shard) && (oldestStamp ?? Infinity) < this.#options.recoveryFloor()) {
         isReady = false;
-      } else if (astray.has(shard) && status.transfer !== null && !isRefill(status.transfer)) {
+      } else if (misaligned.has(shard) && status.transfer !== null && !isRefill(status.transfer)) {
         await this.#endMove(shard, holding, status.transfer);
         isReady = false;
       }
@@ -223,7 +226,7 @@ export class AlignmentRound {
     return isReady ? holdings : null;
   }
 
-  /** Ends the move of a shard that is astray, and keeps the rows that no other shard may have. */
+  /** Ends the move of a shard that disagrees with the map. Keeps rows that may exist only there. */
   async #endMove(shard: ShardId, holding: ArcHolding, transfer: ArcTransfer): Promise<void> {
     const { move, stage, cursor } = transfer;
     if (stage === "released") {
@@ -244,7 +247,7 @@ export class AlignmentRound {
   async #abandon(shard: ShardId, { move, stage }: ArcTransfer): Promise<void> {
     const peer = this.#peer(shard, move.id);
     const { status } = await peer.send({ type: "arcs_cancel", id: move.id });
-    // A late release has made the shard astray.
+    // The shard disagrees with the map because it released the arcs late.
     if (stage === "released" || !isAt(status, move, "released")) {
       await purge(peer, this.#signal);
     }

@@ -70,7 +70,7 @@ export class Alignment {
   }
 
   /** Begins the alignment, unless it runs or has ended. Returns whether it has ended. */
-  pursue(): boolean {
+  ensureStarted(): boolean {
     const era = this.#era;
     if (era.state === "waiting" && !this.#isStopped) {
       era.state = "aligning";

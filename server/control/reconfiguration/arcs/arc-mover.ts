@@ -65,8 +65,8 @@ interface LastRows {
 /** A copy gathers pages until they have this size, because each command costs a commit. */
 const gatheredBytesMin = 8 * 1024;
 const retryMsMax = 1000;
-/** Pause between two releases that key locks have refused, and their number before a long pause. */
-const drainLookMs = 5;
+/** Pause after a release that key locks have refused, and the tries before a long pause. */
+const drainRetryMs = 5;
 const drainTries = 50;
 /** Pause before a comparison that has failed is repeated. */
 const compareAgainMs = 60_000;
@@ -162,13 +162,13 @@ class ArcMover {
   /** Copies the rows, and then their changes, until the donor releases the arcs. */
   async #copy(first: RowCursor): Promise<ArcMoveEnd | null> {
     const { id } = this.#move;
-    const brake = new WriteThrottle();
+    const throttle = new WriteThrottle();
     for (let from = first; this.#obstacle === null && !this.#control.isCancelled();) {
       const page = await this.#gather(from);
       if (page === null || !(await this.#store(from, page))) {
         return null;
       }
-      const bytes = from.table === afterTables ? brake.after(page) : null;
+      const bytes = from.table === afterTables ? throttle.after(page) : null;
       from = page.next;
       if (page.isLast) {
         const proposedMs = this.#options.clock();
@@ -178,9 +178,9 @@ class ArcMover {
           return this.#finish(status.last.released, rows && { from, rows, proposedMs });
         }
         if (refusal !== null) {
-          await this.#outwait(refusal);
+          await this.#awaitKeyLocks(refusal);
           // The transactions are what the move waits for, so the writers need not be slowed.
-          brake.reset();
+          throttle.reset();
           continue;
         }
       }
@@ -192,7 +192,7 @@ class ArcMover {
   }
 
   /** Waits for the transactions that have locked keys of the arcs. Most end within milliseconds. */
-  async #outwait(reason: string): Promise<void> {
+  async #awaitKeyLocks(reason: string): Promise<void> {
     this.#drains += 1;
     const isLong = this.#drains % drainTries === 0;
     if (isLong) {
@@ -200,7 +200,7 @@ class ArcMover {
       await this.#donor.send({ type: "arcs_pace", id: this.#move.id, bytes: null });
       this.#report({ waiting: reason });
     }
-    await pause(this.#options.timers, isLong ? retryMsMax : drainLookMs);
+    await pause(this.#options.timers, isLong ? retryMsMax : drainRetryMs);
   }
 
   /** Reads the next rows. Resolves to null if the donor no longer exports them. */
@@ -244,9 +244,7 @@ class ArcMover {
     return status.transfer !== null && isSameCursor(status.transfer.cursor, to);
   }
 
-  /**
-   * Does everything after the release. Clients wait until activation and publication have ended.
-   */
+  /** Runs all steps after the release. Clients wait for the activation and the publication. */
   async #finish(released: ArcMark, last: LastRows | null): Promise<ArcMoveEnd | null> {
     const { id } = this.#move;
     const { publish, signal } = this.#control;

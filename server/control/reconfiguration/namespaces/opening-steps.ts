@@ -23,8 +23,8 @@ export interface OpeningStepInputs {
 
 /** Time for which a new namespace waits for a node that cannot take it. */
 export const absenceMs = 2000;
-/** Time after which a namespace is stillborn although all its nodes can take it. */
-export const stillbornMs = 20_000;
+/** Time after which a namespace's group counts as failed, although all its nodes are usable. */
+export const failedStartMs = 20_000;
 
 /**
  * Returns the next change for a namespace that is not open, or null. It gets as many voters as the
@@ -41,7 +41,7 @@ export function* openingStep(
   const isComplete =
     group?.isJoint === false && voters.every((node) => group.voters.includes(node));
   if (bornOn === undefined ? !isComplete : !reports.hasLeader(id)) {
-    const limitMs = voters.every(mayTake) ? stillbornMs : absenceMs;
+    const limitMs = voters.every(mayTake) ? failedStartMs : absenceMs;
     return waitedMs > limitMs ? yield* successorOf(inputs, shard) : null;
   }
   const usual = newGroupSize(map);

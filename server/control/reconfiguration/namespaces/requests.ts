@@ -34,16 +34,16 @@ export interface NamespaceRequestsOptions extends Slicing {
   readonly log: Pick<Log, "warn">;
 }
 
-/** Continuous backup, as far as a deletion needs it; see `Archiver`. */
+/** The part of continuous backup that a deletion needs; see `Archiver`. */
 export interface NamespaceArchive {
   flush(deadlineMs: number): Promise<string | null>;
   expedite(): void;
 }
 
-/** Time limit of a request that names none. */
-const patienceMs = 30_000;
-/** Interval between two looks at the map while a request waits. */
-const lookEveryMs = 25;
+/** Timeout of a request that has none of its own. */
+const defaultTimeoutMs = 30_000;
+/** Interval at which a waiting request checks the map. */
+const pollMs = 25;
 /** The longest wait of a deletion for continuous backup, and the time that it leaves for itself. */
 const archiveMs = { max: 10_000, spare: 1500 };
 
@@ -81,7 +81,7 @@ export class NamespaceRequests implements NamespaceOperations {
   put(
     name: string,
     settings: Partial<NamespaceSettings> = {},
-    deadlineMs = this.#options.clock() + patienceMs,
+    deadlineMs = this.#options.clock() + defaultTimeoutMs,
     once?: KeyedChange,
   ): Promise<NamespaceShardRecord> {
     return WriteTracker.during((writes) => this.#put(name, settings, deadlineMs, writes, once));
@@ -137,7 +137,7 @@ export class NamespaceRequests implements NamespaceOperations {
   /** The feed goes with the namespace, so continuous backup first gets some seconds to store it. */
   async delete(
     name: string,
-    deadlineMs = this.#options.clock() + patienceMs,
+    deadlineMs = this.#options.clock() + defaultTimeoutMs,
     options: DeletionOptions = {},
   ): Promise<boolean> {
     const { shard, once, onUnarchived } = options;
@@ -250,7 +250,7 @@ export class NamespaceRequests implements NamespaceOperations {
     if (this.#isStopped || this.#options.clock() >= deadlineMs) {
       throw failure;
     }
-    await pause(this.#options.timers, lookEveryMs);
+    await pause(this.#options.timers, pollMs);
   }
 
   async #firstVoter(map: ClusterMap): Promise<NodeId> {

@@ -5,7 +5,7 @@ import type { Log } from "../../../base/runtime/log.ts";
 import type { Timers } from "../../../base/runtime/timers.ts";
 import type { NodeReport } from "./node-report.ts";
 
-/** With these parts, a loop compares the cluster map with the actual groups. */
+/** The dependencies of a loop that compares the cluster map with the actual groups. */
 export interface LoopOptions {
   readonly log: Log;
   readonly clock: () => number;
@@ -14,7 +14,7 @@ export interface LoopOptions {
   readonly ask: () => Promise<ReadonlyMap<NodeId, NodeReport>>;
 }
 
-/** With these parts, a loop also changes the map, but only on the leader of the meta shard. */
+/** The dependencies of a loop that also changes the map, on the leader of the meta shard. */
 export interface LeaderLoopOptions extends LoopOptions {
   readonly timers: Timers;
   readonly leadsMeta: () => boolean;

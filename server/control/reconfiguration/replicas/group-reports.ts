@@ -65,10 +65,7 @@ export class GroupReports {
       : null;
   }
 
-  /**
-   * Returns whether any node leads the group of this shard, even if that node has an older cluster
-   * map.
-   */
+  /** Returns whether any node leads this shard, even one with an older cluster map. */
   hasLeader(shard: ShardId): boolean {
     return [...this.#reports.values()].some(({ led }) =>
       led.some((group) => group.shard === shard),

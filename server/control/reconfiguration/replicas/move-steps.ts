@@ -35,6 +35,15 @@ import {
 /** Command that stores the next step of a reconfiguration. */
 export type ReconfigurationCommand = Extract<MapCommand, { readonly type: "job" }>;
 
+/** Returns the command that stores `job`, and makes `change`, unless the map has changed. */
+export function storing(
+  job: Reconfiguration,
+  { epoch }: ClusterMap,
+  change: MapChange | null = null,
+): ReconfigurationCommand {
+  return { type: "job", job, change, ifEpoch: epoch };
+}
+
 /** Everything on which the next step of a reconfiguration depends. */
 export interface StepInputs extends ObstacleInputs {
   readonly map: ClusterMap;
@@ -50,10 +59,7 @@ export interface StepInputs extends ObstacleInputs {
 /** A step begins no further move when it changes this many shards, so that it stays short. */
 const changedShardsMax = 128;
 
-/**
- * Reconfigurations that restore lost replicas come first. Reconfigurations that only spread load
- * come last.
- */
+/** Restoring lost replicas comes first, and spreading load comes last. */
 const priority: Readonly<Record<ReconfigurationKind, number>> = {
   replace: 0,
   repair: 0,
@@ -66,9 +72,8 @@ const priority: Readonly<Record<ReconfigurationKind, number>> = {
 };
 
 /**
- * Returns the next step of the most important reconfiguration that can progress, or null. The step
- * depends only on the stored reconfiguration, the cluster map and the actual members of the groups,
- * so a new leader of the meta shard can continue the reconfiguration.
+ * Returns the next step of the most important reconfiguration that can progress, or null. It
+ * depends only on stored state and on the groups' reports, so a new leader can continue.
  */
 export function nextStep(inputs: StepInputs): ReconfigurationCommand | null {
   const active = inputs.reconfigurations
@@ -93,21 +98,18 @@ function hasPlanner({ ring, resize }: Reconfiguration): boolean {
 /** Computes the next step of one reconfiguration. */
 class ReplicaStep {
   readonly #inputs: StepInputs;
-  readonly #reconfiguration: Reconfiguration;
+  readonly #stored: Reconfiguration;
   readonly #machines: Machines;
   readonly #moves: TrackedMove[];
   /** Moves in progress, of all reconfigurations. */
   #running: RunningMove[] = [];
   readonly #shards: ReadonlyMap<ShardId, ShardRecord>;
-  /**
-   * New voters and learners of shards. The command of this step also changes them in the cluster
-   * map.
-   */
+  /** New voters and learners of shards, which this step's command also puts into the map. */
   readonly #places = new Map<ShardId, ShardReplicas>();
 
   constructor(inputs: StepInputs, reconfiguration: Reconfiguration) {
     this.#inputs = inputs;
-    this.#reconfiguration = reconfiguration;
+    this.#stored = reconfiguration;
     this.#machines = new Machines(inputs.map);
     this.#moves = [...reconfiguration.moves];
     this.#shards = new Map(inputs.map.shards.map((shard) => [shard.id, shard]));
@@ -129,7 +131,7 @@ class ReplicaStep {
         this.#moves[index] = this.#begin(move);
       }
     }
-    const stuck = this.#reconfiguration.state === "running" ? this.#plan() : [];
+    const stuck = this.#stored.state === "running" ? this.#plan() : [];
     if (this.#places.size > 0) {
       const replicas = [...this.#places.values()];
       return this.#command({ waiting: null }, { type: "setReplicas", replicas });
@@ -138,43 +140,31 @@ class ReplicaStep {
       return this.#command({ waiting: noPlaceFor(this.#inputs.map, stuck) }, null);
     }
     if (!this.#moves.some(isOpen)) {
-      return hasPlanner(this.#reconfiguration)
-        ? this.#command({ waiting: null }, null)
-        : this.#finish();
+      return hasPlanner(this.#stored) ? this.#command({ waiting: null }, null) : this.#finish();
     }
     return this.#command({ waiting: this.#isStalled ? reasonOf(this.#moves) : null }, null);
   }
 
-  /**
-   * Whether the reconfiguration has stood still for some seconds, under this leader or an earlier
-   * one.
-   */
+  /** Whether nothing has progressed for some seconds, under this leader or an earlier one. */
   get #isStalled(): boolean {
-    const { moves, waiting } = this.#reconfiguration;
+    const { moves, waiting } = this.#stored;
     const isUnchanged = this.#moves.every(({ state }, index) => state === moves[index]?.state);
-    return isUnchanged && (waiting !== null || this.#inputs.isSlow(this.#reconfiguration));
+    return isUnchanged && (waiting !== null || this.#inputs.isSlow(this.#stored));
   }
 
-  /**
-   * Returns the command that stores the reconfiguration with these changes. Null if nothing has
-   * changed.
-   */
+  /** Returns the command that stores these changes, or null if nothing has changed. */
   #command(
     changes: Partial<Reconfiguration>,
     change: MapChange | null,
   ): ReconfigurationCommand | null {
-    const reconfiguration = { ...this.#reconfiguration, moves: this.#moves, ...changes };
+    const next = { ...this.#stored, moves: this.#moves, ...changes };
     const isSame =
       change === null &&
-      reconfiguration.state === this.#reconfiguration.state &&
-      reconfiguration.waiting === this.#reconfiguration.waiting &&
-      reconfiguration.moves.length === this.#reconfiguration.moves.length &&
-      reconfiguration.moves.every((move, index) =>
-        isSameMove(move, this.#reconfiguration.moves[index]),
-      );
-    return isSame
-      ? null
-      : { type: "job", job: reconfiguration, change, ifEpoch: this.#inputs.map.epoch };
+      next.state === this.#stored.state &&
+      next.waiting === this.#stored.waiting &&
+      next.moves.length === this.#stored.moves.length &&
+      next.moves.every((move, index) => isSameMove(move, this.#stored.moves[index]));
+    return isSame ? null : storing(next, this.#inputs.map, change);
   }
 
   /** Checks whether a move in progress has ended, or must be taken back. */
@@ -213,7 +203,7 @@ class ReplicaStep {
       move.to.every((id) => silentMs(id) <= patienceMs) &&
       this.#machines.allows(shard.voters, move) &&
       // Another reconfiguration may have made the group smaller since this move was planned.
-      (this.#reconfiguration.node === null ||
+      (this.#stored.node === null ||
         move.to.length > 0 ||
         move.from.length === spareVoterCount(shard, map.replicationFactor));
     const size = (shard?.voters.length ?? 0) + move.to.length - move.from.length;
@@ -224,30 +214,21 @@ class ReplicaStep {
       // The reports do not show yet what this step changes in the group.
       return move;
     }
-    const obstacle = obstacleToBegin(
-      this.#inputs,
-      shard,
-      move,
-      this.#reconfiguration.id,
-      this.#running,
-    );
+    const obstacle = obstacleToBegin(this.#inputs, shard, move, this.#stored.id, this.#running);
     if (obstacle !== null) {
       return this.#waiting(move, obstacle);
     }
     const begun: TrackedMove = { ...move, state: "moving", waiting: null };
     this.#places.set(shard.id, afterMove(map, shard, move));
-    this.#running.push({ reconfiguration: this.#reconfiguration.id, move: begun });
+    this.#running.push({ reconfiguration: this.#stored.id, move: begun });
     return begun;
   }
 
-  /**
-   * Returns whether the reconfiguration still wants a move, after which the group has `size`
-   * voters.
-   */
+  /** Returns whether a move is still wanted, after which the group has `size` voters. */
   #isWanted(shard: ShardRecord, move: TrackedMove, size: number): boolean {
     const { map } = this.#inputs;
-    const isCancelling = this.#reconfiguration.state === "cancelling";
-    if (this.#reconfiguration.kind !== "resize") {
+    const isCancelling = this.#stored.state === "cancelling";
+    if (this.#stored.kind !== "resize") {
       // The replication factor may have fallen since the move was planned.
       const grows = shard.id !== metaShard && move.to.length > move.from.length;
       return !isCancelling && !(grows && size > map.replicationFactor);
@@ -263,8 +244,7 @@ class ReplicaStep {
   /** Returns the move with the reason that users see. */
   #waiting(move: TrackedMove, obstacle: Obstacle | null): TrackedMove {
     const isKnown = move.waiting === obstacle?.text;
-    const isShown =
-      obstacle?.isBrief === false || isKnown || this.#inputs.isSlow(this.#reconfiguration);
+    const isShown = obstacle?.isBrief === false || isKnown || this.#inputs.isSlow(this.#stored);
     return { ...move, waiting: isShown ? (obstacle?.text ?? null) : null };
   }
 
@@ -273,7 +253,7 @@ class ReplicaStep {
    * the shards for which no other node can take the replica.
    */
   #plan(): readonly ShardRecord[] {
-    const { node } = this.#reconfiguration;
+    const { node } = this.#stored;
     const { map, silentMs } = this.#inputs;
     if (node === null || this.#places.size > 0) {
       return [];
@@ -282,9 +262,8 @@ class ReplicaStep {
     const dropped = this.#moves.filter(({ state }) => state === "dropped");
     const { moves, stuck } = planLeaving(map, node, open, (id) => silentMs(id) === 0, dropped);
     if (moves.length > 0) {
-      // Dropped moves record which nodes were tried for a shard. They are forgotten when one of
-      // these nodes is tried again, or when the reconfiguration grows large. So the size of the
-      // reconfiguration is limited.
+      // Dropped moves record which nodes were tried for a shard. To bound the list, they are
+      // forgotten when one of these nodes is tried again, or when the list grows large.
       const isLarge = this.#moves.length + moves.length > reconfigurationLimits.moves / 2;
       const tried = new Set(dropped.map(({ shard, to }) => `${shard} ${to.join()}`));
       const again = moves.filter(({ shard, to }) => isLarge || tried.has(`${shard} ${to.join()}`));
@@ -303,11 +282,11 @@ class ReplicaStep {
   }
 
   /**
-   * Returns the next command for a reconfiguration without open moves. It ends the reconfiguration,
-   * or records what the reconfiguration still waits for. Null if nothing has to change yet.
+   * Returns the command that ends the reconfiguration, or records what it still waits for. Null if
+   * nothing has to change yet. No move may be open.
    */
   #finish(): ReconfigurationCommand | null {
-    const { node, kind, state } = this.#reconfiguration;
+    const { node, kind, state } = this.#stored;
     const { map, reports, silentMs } = this.#inputs;
     if (state === "cancelling") {
       return this.#command({ state: "cancelled", waiting: null }, null);
@@ -357,9 +336,9 @@ class ReplicaStep {
   /** Returns all reconfigurations that have not ended, with the changes of this step. */
   #activeReconfigurations(): readonly Reconfiguration[] {
     const others = this.#inputs.reconfigurations
-      .filter(({ id }) => id !== this.#reconfiguration.id)
+      .filter(({ id }) => id !== this.#stored.id)
       .filter(isActive);
-    return [...others, { ...this.#reconfiguration, moves: this.#moves }];
+    return [...others, { ...this.#stored, moves: this.#moves }];
   }
 }
 
@@ -379,10 +358,7 @@ function isSameMove(move: TrackedMove, other: TrackedMove | undefined): boolean 
   );
 }
 
-/**
- * Returns the reason why a reconfiguration waits if no other node can take the replicas of these
- * shards.
- */
+/** Returns the reason for waiting if no other node can take the replicas of these shards. */
 export function noPlaceFor(map: ClusterMap, shards: readonly ShardRecord[]): string {
   const [first] = shards;
   const remedy = capacityAdvice(map, first?.voters ?? [], first?.voters.length ?? 0);

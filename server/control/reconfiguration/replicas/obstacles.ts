@@ -11,9 +11,7 @@ import type { GroupReports } from "./group-reports.ts";
 
 /** Reason why a move does not progress. */
 export interface Obstacle {
-  /**
-   * The reason for users. Null if the move only waits for another move of its own reconfiguration.
-   */
+  /** The reason for users. Null if the move only waits for another move of the same plan. */
   readonly text: string | null;
   /** Whether healthy moves meet this obstacle for a moment. Users see it only if it lasts. */
   readonly isBrief: boolean;
@@ -39,10 +37,7 @@ const lasting = (text: string): Obstacle => ({ text, isBrief: false });
 const brief = (text: string | null): Obstacle => ({ text, isBrief: true });
 const changingVoters = brief("the shard is changing its voters, and waits for their answers");
 
-/**
- * Returns why a planned move of the reconfiguration cannot begin now, or null if it can.
- * `running` are the moves in progress of all reconfigurations.
- */
+/** Returns why a planned move cannot begin now, or null. `running` are all moves in progress. */
 export function obstacleToBegin(
   around: ObstacleInputs,
   shard: ShardRecord,
@@ -128,9 +123,7 @@ export function healthOf({ reports, silentMs }: ObstacleInputs): PlacementHealth
   };
 }
 
-/**
- * Returns what a reconfiguration with these moves waits for. Null if one of its moves progresses.
- */
+/** Returns what these moves wait for. Null if one of them progresses. */
 export function reasonOf(moves: Reconfiguration["moves"]): string | null {
   const moving = moves.filter(({ state }) => state === "moving");
   const planned = moves.filter(({ state }) => state === "planned");

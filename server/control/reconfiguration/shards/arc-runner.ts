@@ -42,9 +42,7 @@ interface Run {
   readonly id: number;
   readonly ending: AbortController;
   latest: AttemptProgress | null;
-  /**
-   * The progress that the reconfiguration should show, and the time at which it may change again.
-   */
+  /** The progress to show, and the time at which it may change again. */
   shown: AttemptProgress | null;
   showMs: number;
   outcome: AttemptStatus["outcome"];
@@ -97,9 +95,7 @@ export class ArcRunner {
   /** Starts the attempt that the reconfigurations name, and stops any other. */
   follow(): void {
     const { reconfigurations, alignment, clock } = this.#options;
-    const reconfiguration = reconfigurations().find(
-      (each) => isActive(each) && (each.ring?.attempt ?? null) !== null,
-    );
+    const reconfiguration = reconfigurations().find((it) => isActive(it) && it.ring?.attempt);
     const move = reconfiguration?.ring?.attempt?.move;
     const isHeld = !alignment.allows(move?.id ?? null);
     if (this.#run?.id !== move?.id || isHeld) {

@@ -12,12 +12,12 @@ export interface LocalShardsOptions {
 }
 
 /**
- * Creates the groups of the shards that are born on this node, and deletes its replicas of deleted
+ * Creates the groups of new shards that start on this node, and deletes its replicas of deleted
  * shards.
  *
  * A second group with the id of an existing one could overwrite its data, and after a restart this
  * node may see an old map again. So it first confirms with a linearizable read that the shard is
- * still being born. Such a shard has no other member and no keys.
+ * still being created. Such a shard has no other member and no keys.
  */
 export class LocalShards {
   readonly #options: LocalShardsOptions;

@@ -20,6 +20,7 @@ import {
   type Reconfiguration,
   reconfigurationLimits,
   newReconfiguration,
+  nextId,
   plannedMove,
   plannedTransfer,
   type RingChange,
@@ -57,16 +58,14 @@ export function sameReconfiguration(
     : running.find(({ resize }) => resize?.to === change.factor);
 }
 
-/**
- * Returns the reconfiguration for a request, without a plan. Throws if the request is impossible.
- */
+/** Returns the reconfiguration for a request, without a plan. Throws if it is impossible. */
 export function reconfigurationFor(
   map: ClusterMap,
   reconfigurations: readonly Reconfiguration[],
   change: ShardChange,
 ): Reconfiguration {
   const active = reconfigurations.filter(isActive);
-  const id = (reconfigurations.at(-1)?.id ?? 0) + 1;
+  const id = nextId(reconfigurations);
   if (change.type === "resize") {
     checkFactor(map, active, change.factor);
     const resize = { from: map.replicationFactor, to: change.factor };
@@ -89,10 +88,7 @@ export function reconfigurationFor(
   return { ...newReconfiguration(id, "remove_shard", null, []), waiting, ring };
 }
 
-/**
- * Returns a reconfiguration of `reconfigurationFor` with the plan that it would get if it began
- * now.
- */
+/** Adds the plan that a new reconfiguration would get if it began now. */
 export function* withPlan(
   map: ClusterMap,
   reconfigurations: readonly Reconfiguration[],

@@ -27,7 +27,7 @@ import {
 import { hasKeys, isUnfilled, nextShardId } from "../../../../cluster/sharding/shard-changes.ts";
 import type { ShardId } from "../../../../cluster/types.ts";
 import { healthOf } from "../replicas/obstacles.ts";
-import type { ReconfigurationCommand, StepInputs } from "../replicas/move-steps.ts";
+import { type ReconfigurationCommand, type StepInputs, storing } from "../replicas/move-steps.ts";
 import type { AttemptStatus } from "./arc-runner.ts";
 import { behindText, leavingShards, tooFewNodes, tooLateText } from "./wait-reasons.ts";
 
@@ -47,8 +47,8 @@ export interface RingStepInputs extends StepInputs {
 
 /** Time without a leader after which a new shard is given up, if none of its nodes is connected. */
 const orphanMs = 3000;
-/** The same time otherwise. */
-const stillbornMs = 60_000;
+/** Time without a leader after which a new shard is given up although a node of it is connected. */
+const failedStartMs = 60_000;
 
 /**
  * Returns the next step of a reconfiguration that adds or removes shards, or null. replicas/
@@ -63,23 +63,23 @@ export function* ringStep(
 
 class RingStep {
   readonly #inputs: RingStepInputs;
-  readonly #reconfiguration: RingChange;
+  readonly #stored: RingChange;
   readonly #shards: ReadonlyMap<ShardId, ShardRecord>;
   #ring: RingWork;
 
   constructor(inputs: RingStepInputs, reconfiguration: RingChange) {
     this.#inputs = inputs;
-    this.#reconfiguration = reconfiguration;
+    this.#stored = reconfiguration;
     this.#ring = reconfiguration.ring;
     this.#shards = new Map(inputs.map.shards.map((shard) => [shard.id, shard]));
   }
 
   *run(): Sliced<ReconfigurationCommand | null> {
     const { attempt } = this.#ring;
-    // The alignment waits for a stillborn shard, so that one must be replaced.
+    // The alignment waits for a new shard that has failed to start, so that one must be replaced.
     if (
       this.#inputs.isHeld &&
-      (attempt !== null || !this.#own().some((it) => this.#isStillborn(it)))
+      (attempt !== null || !this.#own().some((it) => this.#hasFailedToStart(it)))
     ) {
       return this.#waitFor("a recovery aligns the keys of the shards, and needs a leader of each");
     }
@@ -91,21 +91,17 @@ class RingStep {
       this.#complete(attempt);
     }
     const { transfers } = this.#ring;
-    if (
-      transfers.length > 0 &&
-      !transfers.some(isOpen) &&
-      !this.#reconfiguration.moves.some(isOpen)
-    ) {
+    if (transfers.length > 0 && !transfers.some(isOpen) && !this.#stored.moves.some(isOpen)) {
       return this.#command({ state: "done" });
     }
-    if (this.#reconfiguration.state === "cancelling") {
+    if (this.#stored.state === "cancelling") {
       return this.#cancel();
     }
-    const behind = behindText(this.#inputs.reconfigurations, this.#reconfiguration.id);
+    const behind = behindText(this.#inputs.reconfigurations, this.#stored.id);
     if (behind !== null) {
       return this.#command({ waiting: behind });
     }
-    return this.#reconfiguration.kind === "add_shards" ? yield* this.#add() : yield* this.#remove();
+    return this.#stored.kind === "add_shards" ? yield* this.#add() : yield* this.#remove();
   }
 
   /** Stores the progress of the attempt that runs. */
@@ -116,8 +112,8 @@ class RingStep {
     const next = { ...attempt, ...this.#countsOf(attempt), stage, isReleased };
     const isSame = JSON.stringify(next) === JSON.stringify(attempt);
     this.#ring = isSame ? this.#ring : { ...this.#ring, attempt: next };
-    const isLate = isReleased && this.#reconfiguration.state === "cancelling";
-    const own = progress === null ? this.#reconfiguration.waiting : progress.waiting;
+    const isLate = isReleased && this.#stored.state === "cancelling";
+    const own = progress === null ? this.#stored.waiting : progress.waiting;
     return this.#command({ waiting: own ?? (isLate ? tooLateText(attempt.move) : null) });
   }
 
@@ -149,16 +145,13 @@ class RingStep {
     return { ...this.#ring, transfers, attempt: null };
   }
 
-  /**
-   * Removes the new shards that have received nothing, one in each step. Then ends the
-   * reconfiguration.
-   */
+  /** Removes the new shards that have received nothing, one in each step, and then ends. */
   #cancel(): ReconfigurationCommand | null {
     const empty = this.#own().find(isUnfilled);
     if (empty !== undefined) {
       return this.#command({}, { type: "removeShard", id: empty.id });
     }
-    if (this.#reconfiguration.moves.some(isOpen)) {
+    if (this.#stored.moves.some(isOpen)) {
       return this.#command({});
     }
     const transfers = this.#ring.transfers.map((each): TrackedTransfer => {
@@ -174,9 +167,9 @@ class RingStep {
     const { map, reports } = this.#inputs;
     const own = this.#own();
     if (own.length < this.#ring.count) {
-      return yield* this.#bear(this.#ring.count - own.length);
+      return yield* this.#createShards(this.#ring.count - own.length);
     }
-    const lost = own.find((shard) => this.#isStillborn(shard));
+    const lost = own.find((shard) => this.#hasFailedToStart(shard));
     if (lost !== undefined) {
       return this.#command({}, { type: "removeShard", id: lost.id });
     }
@@ -188,13 +181,13 @@ class RingStep {
         ? this.#command({}, { type: "setReplicas", replicas })
         : this.#waitFor(late);
     }
-    if (this.#reconfiguration.moves.some(isOpen)) {
+    if (this.#stored.moves.some(isOpen)) {
       return this.#command({});
     }
     const size = newGroupSize(map);
     const { moves, stuck } = yield* planGrowth(map, own, size, healthOf(this.#inputs));
     if (moves.length > 0) {
-      const made = this.#reconfiguration.moves.filter(({ state, shard }) => {
+      const made = this.#stored.moves.filter(({ state, shard }) => {
         return state === "done" && this.#shards.has(shard);
       });
       return this.#command({ moves: [...made, ...moves.map(plannedMove)] });
@@ -205,10 +198,10 @@ class RingStep {
   }
 
   /**
-   * Creates the missing shards. A shard that replaces a stillborn one takes its place in the plan,
-   * but not its id, because the first group may still exist on a node that is cut off.
+   * Creates the missing shards. The replacement of one that has failed to start takes its place in
+   * the plan, but not its id, because the first group may still exist on a node that is cut off.
    */
-  *#bear(count: number): Sliced<ReconfigurationCommand | null> {
+  *#createShards(count: number): Sliced<ReconfigurationCommand | null> {
     const { map } = this.#inputs;
     const nodes = yield* planFirstVoters(map, count, healthOf(this.#inputs));
     if (nodes.length === 0) {
@@ -226,10 +219,10 @@ class RingStep {
     return this.#command({}, { type: "addShards", nodes });
   }
 
-  #isStillborn(shard: ShardRecord): boolean {
+  #hasFailedToStart(shard: ShardRecord): boolean {
     const { leaderlessMs, silentMs } = this.#inputs;
     const isOrphan = shard.voters.every((id) => silentMs(id) > 0);
-    return isUnfilled(shard) && leaderlessMs(shard.id) > (isOrphan ? orphanMs : stillbornMs);
+    return isUnfilled(shard) && leaderlessMs(shard.id) > (isOrphan ? orphanMs : failedStartMs);
   }
 
   /** Plans a removal when it begins, and again when one of its takers is to be removed too. */
@@ -259,13 +252,13 @@ class RingStep {
     const open = this.#ring.transfers.filter(isOpen);
     const next = open.find(({ from, to }) => reports.hasLeader(from) && reports.hasLeader(to));
     if (!mayAttempt) {
-      return this.#command({ waiting: this.#reconfiguration.waiting });
+      return this.#command({ waiting: this.#stored.waiting });
     }
     if (next === undefined) {
       const shard = open.flatMap(({ from, to }) => [from, to]).find((id) => !reports.hasLeader(id));
       return this.#waitFor(`shard ${shard} has no leader, or its leader does not answer`);
     }
-    const how = { ...map, isRemoval: this.#reconfiguration.kind === "remove_shard" };
+    const how = { ...map, isRemoval: this.#stored.kind === "remove_shard" };
     const arcs = chooseArcs(yield* ownersOf(map.shards), next, how);
     // Every attempt ends with a new epoch, so the epoch is higher than all earlier ids.
     const move = { id: map.epoch, from: next.from, to: next.to, arcs };
@@ -280,8 +273,7 @@ class RingStep {
 
   /** Names an obstacle that healthy reconfigurations also meet, if it lasts. */
   #waitFor(reason: string): ReconfigurationCommand | null {
-    const isShown =
-      this.#reconfiguration.waiting === reason || this.#inputs.isSlow(this.#reconfiguration);
+    const isShown = this.#stored.waiting === reason || this.#inputs.isSlow(this.#stored);
     return this.#command({ waiting: isShown ? reason : null });
   }
 
@@ -289,31 +281,26 @@ class RingStep {
     return this.#ring.shards.flatMap((id) => this.#shards.get(id) ?? []);
   }
 
-  /**
-   * Returns the command that stores the reconfiguration with these changes. Null if nothing has
-   * changed.
-   */
+  /** Returns the command that stores these changes, or null if nothing has changed. */
   #command(
     changes: Partial<Reconfiguration>,
     change: MapChange | null = null,
   ): ReconfigurationCommand | null {
-    const { state, waiting, moves, ring } = this.#reconfiguration;
+    const { state, waiting, moves, ring } = this.#stored;
     // Open replica moves give the reason. Two writers would replace each other's text for ever.
     const kept = moves.some(isOpen) ? { waiting } : {};
-    const reconfiguration = {
-      ...this.#reconfiguration,
+    const next = {
+      ...this.#stored,
       waiting: null,
       ...changes,
       ...kept,
       ring: this.#ring,
     };
     const isSame =
-      reconfiguration.state === state &&
-      reconfiguration.waiting === waiting &&
-      reconfiguration.moves === moves &&
-      reconfiguration.ring === ring;
-    return isSame && change === null
-      ? null
-      : { type: "job", job: reconfiguration, change, ifEpoch: this.#inputs.map.epoch };
+      next.state === state &&
+      next.waiting === waiting &&
+      next.moves === moves &&
+      next.ring === ring;
+    return isSame && change === null ? null : storing(next, this.#inputs.map, change);
   }
 }

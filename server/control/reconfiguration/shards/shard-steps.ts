@@ -16,7 +16,7 @@ import type { MapCommand } from "../../../../storage/commands/meta-commands.ts";
 import { healthOf } from "../replicas/obstacles.ts";
 import { tooFewNodes } from "./wait-reasons.ts";
 import { inSlices, type Slicing } from "./time-slices.ts";
-import type { ReconfigurationCommand, StepInputs } from "../replicas/move-steps.ts";
+import { type ReconfigurationCommand, type StepInputs, storing } from "../replicas/move-steps.ts";
 import type { Alignment } from "../arcs/alignment.ts";
 import type { ArcRunner } from "./arc-runner.ts";
 import { ringStep } from "./ring-steps.ts";
@@ -34,10 +34,7 @@ interface ShardStepsOptions extends Slicing {
   readonly alignment: Pick<Alignment, "allows" | "awaits">;
 }
 
-/**
- * Computes the steps of the reconfigurations that change shards and the replication factor, and
- * deletes retired shards.
- */
+/** Computes the steps that change shards and the replication factor. Deletes retired shards. */
 export class ShardSteps {
   readonly #options: ShardStepsOptions;
   readonly #runner: ArcRunner;
@@ -158,7 +155,7 @@ function* resizeStep(
   const { map } = inputs;
   const store = (changes: Partial<Reconfiguration>): ReconfigurationCommand => {
     const next = { ...reconfiguration, waiting: null, ...changes };
-    return { type: "job", job: next, change: null, ifEpoch: map.epoch };
+    return storing(next, map);
   };
   const isCancelling = reconfiguration.state === "cancelling";
   const plan = yield* planResize(map, resize.to < resize.from, healthOf(inputs));

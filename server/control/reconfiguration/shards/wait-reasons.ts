@@ -14,10 +14,7 @@ export function leavingShards(reconfigurations: readonly Reconfiguration[]): Rea
   return new Set(removals.flatMap(({ ring }) => ring?.shards ?? []));
 }
 
-/**
- * Says which reconfiguration changes the ring before the reconfiguration `id` does. Null if none
- * does.
- */
+/** Says which change of the ring runs before the one with this `id`. Null if none does. */
 export function behindText(
   reconfigurations: readonly Reconfiguration[],
   id: number,

@@ -76,8 +76,8 @@ class Health {
     try {
       rpc.call.becomeWatcher();
       if (isKnown) {
-        rpc.onLook = () => void this.#sharedStatus().then(send, over.reject);
-        rpc.onLook();
+        rpc.onTick = () => void this.#sharedStatus().then(send, over.reject);
+        rpc.onTick();
       } else {
         send(statuses.serviceUnknown);
       }

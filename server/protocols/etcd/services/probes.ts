@@ -57,7 +57,7 @@ export class PortProbes implements Probes {
       const reason = await this.#unreadiness();
       return reason === "" ? [200, "ok"] : [503, reason];
     }
-    const reason = await this.#illness(new URLSearchParams(query));
+    const reason = await this.#unhealthyReason(new URLSearchParams(query));
     return [reason === "" ? 200 : 503, { health: String(reason === ""), reason }];
   }
 
@@ -72,11 +72,11 @@ export class PortProbes implements Probes {
 
   /** A full namespace stays ready, because its clients can still delete or read keys. */
   #unreadiness(): Promise<string> {
-    return this.#illness(new URLSearchParams({ exclude: "NOSPACE" }));
+    return this.#unhealthyReason(new URLSearchParams({ exclude: "NOSPACE" }));
   }
 
   /** Resolves to the reason why the namespace is not healthy, or to an empty text. */
-  async #illness(query: URLSearchParams): Promise<string> {
+  async #unhealthyReason(query: URLSearchParams): Promise<string> {
     if (this.#parts.view.isClosed()) {
       return "WRITES CLOSED";
     }

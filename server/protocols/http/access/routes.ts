@@ -34,10 +34,7 @@ type Numbered = { readonly Params: { readonly name: string; readonly id: string 
 
 const admin = (docs: RouteDocs) => ({ access: "admin", docs }) as const;
 
-/**
- * Adds the routes of users, tokens and roles, and GET /v1/access, which shows a client its own
- * rights.
- */
+/** Adds the routes of users, tokens and roles, and GET /v1/access for a client's own rights. */
 export const accessRoutes: Routes = (app, kit) => {
   app.get("/v1/access", { config: { access: "user", docs: accessDocs.show } }, (request) => {
     refuseQuery(request);
@@ -204,10 +201,7 @@ const roleRoutes: Routes = (app, kit) => {
   );
 };
 
-/**
- * Deletes a user, a role, a token or a login rule. Like the deletion of a key, this succeeds even
- * if there was nothing to delete.
- */
+/** Deletes a user, role, token or login rule. Succeeds even if there was nothing to delete. */
 async function remove(
   kit: RouteKit,
   request: FastifyRequest,

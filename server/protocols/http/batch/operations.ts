@@ -100,7 +100,7 @@ export const operationSchema = Type.Unsafe<
 /** An operation as it is written in JSON. */
 export type JsonOperation = Static<typeof operationSchema>;
 
-/** The facts on which the meaning of a put depends, besides its own members. */
+/** What the meaning of a put depends on, besides its own members. */
 export interface OperationFacts {
   /** See `Keyspace.hasJobStarts`. */
   readonly hasStarts: boolean;
@@ -108,10 +108,7 @@ export interface OperationFacts {
   readonly isCompared?: (key: Uint8Array) => boolean;
 }
 
-/**
- * Converts one operation from JSON. `where` is the name of the operation in error messages, such as
- * `success 0`.
- */
+/** Converts one operation from JSON. `where` names it in errors, such as `success 0`. */
 export function operationOf(json: JsonOperation, where: string, facts: OperationFacts): Operation {
   const key = jsonKeyOf(json, where);
   switch (json.op) {
@@ -232,9 +229,7 @@ function conditionOf(
   return null;
 }
 
-/**
- * Removes the quotes of an entity tag, so that clients can send the ETag of an answer unchanged.
- */
+/** Removes the quotes of an entity tag, so that clients can send an ETag back unchanged. */
 function withoutQuotes(tag: string): string {
   return tag.replace(/^"(.*)"$/, "$1");
 }

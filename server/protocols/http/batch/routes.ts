@@ -27,7 +27,7 @@ import { safeResults } from "../deprecated/large-values.ts";
  * Adds the routes for several keys. POST /v1/batch runs independent operations. POST /v1/txn makes
  * comparisons, and then runs one of two lists of operations atomically.
  */
-export const manyRoutes: Routes = (app, kit) => {
+export const batchRoutes: Routes = (app, kit) => {
   const { batchBody, txnBody } = bodySchemas(kit.config.batchOperationsMax);
   const form = queryForm(readParameters(kit.config));
 

@@ -47,7 +47,7 @@ export class CombinedPart implements HttpKeyRequest, KeyReply {
     this.coalescer = whole.coalescer;
     this.#whole = whole;
     this.#index = index;
-    // Parts are newer than all deprecated names.
+    // Combined requests are newer than all deprecated names, so their answers never have them.
     this.headers.accept = "*/*; deprecated=no";
   }
 

@@ -19,7 +19,7 @@ import {
 } from "./frames.ts";
 import { CombinedPart } from "./part.ts";
 
-/** Number of parts that begin before other clients may have a slice of the time. */
+/** Number of parts that begin before other clients get their turn. */
 const partsPerSlice = 128;
 
 const docs: RouteDocs = {

@@ -5,9 +5,7 @@ import { codingOf, decodedParts, decoderBytes } from "./body-coding.ts";
 import { BodyDigests, hasDigest } from "./digests.ts";
 import { IncomingMessage } from "../../shared/node-http.ts";
 
-/**
- * Maximum size of a body that needs no counting, because `requestBytes` covers it.
- */
+/** Maximum size of a body that needs no counting, because `requestBytes` covers it. */
 const freeBytes = 8 * 1024;
 /**
  * Estimated memory per byte of a body. A body exists in several copies: as received bytes, as a
@@ -19,7 +17,7 @@ const largePartBytes = 16 * 1024;
 /** Number of bytes of a large body that are read in one slice. */
 const sliceBytes = 512 * 1024;
 
-/** Maximum size of a body, and the error for a larger body. */
+/** Maximum size of a body, and the error for a larger one. */
 export interface BodyLimit {
   readonly bytesMax: number;
   readonly refusal: () => ServiceError;

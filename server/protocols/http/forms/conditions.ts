@@ -58,17 +58,12 @@ function revisionsOf(
   return revisions;
 }
 
-/**
- * Returns whether text is a revision as the API writes it: a decimal number without leading zeros.
- */
+/** Returns whether text is a revision as the API writes it: decimal, without leading zeros. */
 export function isRevision(text: string): boolean {
   return /^(0|[1-9]\d{0,15})$/.test(text) && Number.isSafeInteger(Number(text));
 }
 
-/**
- * Returns the fence in `Flotilla-Fence: lock=token`, or null if the header is missing. The name of
- * the lock is percent-encoded.
- */
+/** Returns the fence in `Flotilla-Fence: lock=token`, or null. The name is percent-encoded. */
 export function fenceOf(headers: IncomingHttpHeaders): Fence | null {
   const header = headers["flotilla-fence"];
   if (header === undefined) {

@@ -18,14 +18,14 @@ export const delayDescription =
 /** The pattern of the delay of a put. */
 export const delayPattern = `^keep$|${durationPattern}`;
 
-/** Describes its values in error messages. */
+/** Describes the allowed values of `delay` in error messages. */
 export const delayForm = `${durationForm}; at most ${delayMsMax}ms; or keep`;
 
 /** Describes the `at` of a put. */
 export const atDescription =
   "No take gets the key before this time of day, such as 2027-03-01T09:00:00Z. Up to a year ahead.";
 
-/** Describes its values in error messages. */
+/** Describes the allowed values of `at` in error messages. */
 export const atForm =
   "a time with its zone, such as 2027-03-01T09:00:00Z; in a URL, write + as %2B";
 
@@ -40,7 +40,7 @@ export interface JobMembers {
   readonly job_state: unknown;
 }
 
-/** The facts about a put on which the meaning of these members depends. */
+/** The properties of a put on which the meaning of `JobMembers` depends. */
 export interface PutFacts {
   readonly ttl: TtlChange;
   /** Whether the put requires the key to be as its client has read it. */
@@ -49,7 +49,7 @@ export interface PutFacts {
   readonly hasStarts: boolean;
 }
 
-/** Reads the delay of a put. Returns undefined if the text is none. */
+/** Parses the delay of a put. Returns undefined if the text is malformed. */
 export function parseDelay(text: string): number | "keep" | undefined {
   const delayMs = parseDuration(text) ?? Infinity;
   return text === "keep" ? text : delayMs <= delayMsMax ? delayMs : undefined;

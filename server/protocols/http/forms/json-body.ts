@@ -11,10 +11,7 @@ import { ServiceError } from "../../../base/api/errors.ts";
  * equal, and values would change.
  */
 
-/**
- * Maximum size of a document whose structure is not checked, because it can be parsed quickly in
- * any case.
- */
+/** A document up to this size is always parsed quickly, so its structure is not checked. */
 const smallBytesMax = 16 * 1024;
 
 /**
@@ -71,10 +68,7 @@ function tooManyMembers(operationsMax: number): ServiceError {
   );
 }
 
-/**
- * Checks that all strings of a JSON document are valid Unicode. Returns an error, or null if they
- * are.
- */
+/** Returns an error unless all strings of a JSON document are valid Unicode. */
 export function textRefusal(document: unknown): ServiceError | null {
   const where = illFormedText(document);
   return where === null ? null : notText(where.slice(1));

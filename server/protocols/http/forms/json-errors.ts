@@ -34,7 +34,7 @@ export function formError(errors: readonly SchemaError[]): ServiceError {
 }
 
 function messageOf({ keyword, instancePath, params, parentSchema = {} }: SchemaError): string {
-  const where = placeOf(instancePath);
+  const where = describePath(instancePath);
   switch (keyword) {
     case "required":
       return `${where} needs ${quoted(params["missingProperty"])}`;
@@ -65,7 +65,7 @@ function messageOf({ keyword, instancePath, params, parentSchema = {} }: SchemaE
 }
 
 /** Converts `/operations/0/ttl` to `"ttl" of operations 0`. */
-function placeOf(path: string): string {
+function describePath(path: string): string {
   const steps = path.split("/").slice(1);
   const last = steps.at(-1);
   if (last === undefined) {

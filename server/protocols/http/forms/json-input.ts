@@ -47,10 +47,7 @@ function withoutPadding(base64: string): string {
   return base64.replace(/={1,2}$/, "");
 }
 
-/**
- * Converts text such as `30s` to milliseconds. Throws if the text is not a duration of at least 1
- * ms.
- */
+/** Converts text such as `30s` to milliseconds. Throws unless it is a duration of 1 ms or more. */
 export function durationOf(text: string, what: string): number {
   const ms = parseDuration(text);
   if (ms === null || ms < 1) {

@@ -2,10 +2,7 @@ const quote = 0x22;
 const backslash = 0x5c;
 const space = 0x20;
 
-/**
- * Maximum number of strings in one operation of a batch, and maximum number of bytes outside its
- * strings. White space does not count.
- */
+/** Limits for each operation of a batch: its strings, and its other bytes except white space. */
 const stringsPerOperation = 32;
 const structurePerOperation = 512;
 
@@ -45,10 +42,7 @@ function markCount(json: Buffer, from: number, to: number): number {
   return count;
 }
 
-/**
- * Returns the position after the string that begins at `open`. If the string has no closing quote,
- * returns the length of the document.
- */
+/** Returns the position after the string that begins at `open`, or the end of the document. */
 function endOfString(json: Buffer, open: number): number {
   for (
     let close = json.indexOf(quote, open + 1);

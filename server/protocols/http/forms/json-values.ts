@@ -75,8 +75,8 @@ export function jsonLiveRecord(record: LiveRecord, withValue: boolean) {
 }
 
 /**
- * Returns the JSON of a key in a list, with the members of `jsonKey` and `jsonLiveRecord`. It is
- * written out, because lists have keys by the thousand.
+ * Returns the JSON of a key in a list, with the members of `jsonKey` and `jsonLiveRecord`. It
+ * builds the text by hand, because a list can have thousands of keys.
  */
 export function itemText({ key, record, group }: ScanItem, withValue: boolean): string {
   const { large, job, ttlMs, expiresInMs } = record;
@@ -143,10 +143,7 @@ export function jsonWrite(
     : { deleted: result.deleted, ...(result.rewritten && { rewritten: true }), ...previous };
 }
 
-/**
- * Converts the result of an increment or append to JSON: the new number in `value`, or the new
- * length in `value_bytes`.
- */
+/** Converts the result of an increment (`value`) or of an append (`value_bytes`) to JSON. */
 export function jsonUpdate(
   type: "increment" | "append",
   { created, version, value }: { created: boolean; version: number; value: Uint8Array },

@@ -22,10 +22,7 @@ export interface Problem {
   readonly retry_after_ms?: number;
 }
 
-/**
- * Returns the answer's body for an error. `requestId` is null when the request was too malformed to
- * get an id.
- */
+/** Returns the body for an error. `requestId` is null if the request was too malformed for one. */
 export function problemOf(error: ErrorAnswer, requestId: string | null): Problem {
   const { status, title, retryable, applied } = errorDefinitions[error.code];
   const { shard, leader, retryAfterMs, current, holder, extra } = error.options;

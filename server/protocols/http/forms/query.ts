@@ -16,10 +16,7 @@ export interface Parameter<Value> {
   readonly read: (bytes: Buffer) => { readonly value: Value } | null;
   /** Describes the allowed values, for the error message. */
   readonly allowed: string;
-  /**
-   * Combines the values of a repeated parameter. If this method is missing, a request must not
-   * repeat the parameter.
-   */
+  /** Combines the values of a repeated parameter. Without it, repeating is an error. */
   join?(before: Value, next: Value): Value;
 }
 
@@ -32,10 +29,7 @@ type ValuesOf<Parameters> = {
 /** The query parameters of a route. */
 export interface QueryForm<Parameters> {
   readonly parameters: Parameters;
-  /**
-   * Parses a query, without its `?`. Throws a `ServiceError` if a parameter is unknown, repeated or
-   * malformed.
-   */
+  /** Parses a query without its `?`. Throws if a parameter is unknown, repeated or malformed. */
   parse(query: string): ValuesOf<Parameters>;
   /** Parses the query in the URL of a request, like `parse`. */
   parseUrl(request: FastifyRequest): ValuesOf<Parameters>;
@@ -105,10 +99,7 @@ export function parameterNameOf(pair: string): string {
   return decodeText(mark < 0 ? pair : pair.slice(0, mark));
 }
 
-/**
- * Returns the value of one parameter, before the query is parsed with a form. Returns null if the
- * query does not have it.
- */
+/** Returns the value of one parameter, or null, before the query is parsed with a form. */
 export function parameterOf(query: string, name: string): string | null {
   const pair = query.split("&").find((each) => each !== "" && parameterNameOf(each) === name);
   const mark = pair?.indexOf("=") ?? -1;
@@ -132,10 +123,7 @@ function decodeText(text: string): string {
   return bytes.toString();
 }
 
-/**
- * Declares a parameter that is UTF-8 text. `read` converts the text, or returns undefined if it is
- * not allowed.
- */
+/** Declares a parameter of UTF-8 text. `read` converts it, or returns undefined to refuse it. */
 export function textParameter<Value, Otherwise extends Value | null>(options: {
   readonly description: string;
   readonly allowed: string;
@@ -220,10 +208,7 @@ export function numberParameter<Otherwise extends number | null>(options: {
   };
 }
 
-/**
- * Declares a parameter that is a duration of at most `maxMs`. The value is in milliseconds, or null
- * if the parameter is missing.
- */
+/** Declares a duration of at most `maxMs`. Its value is in milliseconds, or null if missing. */
 export function durationParameter(description: string, maxMs: number): Parameter<number | null> {
   return textParameter({
     description,

@@ -3,10 +3,7 @@ import { ServiceError, type ErrorCode } from "../../../base/api/errors.ts";
 import { problemOf } from "../forms/problem.ts";
 import { STATUS_CODES } from "../../shared/node-http.ts";
 
-/**
- * Errors for clients by the code of the error of Node's HTTP parser. Any other code means that the
- * request is malformed.
- */
+/** Errors for clients, by the code of Node's HTTP parser. Other codes mean a malformed request. */
 const parserCodes: Readonly<Record<string, readonly [ErrorCode, string]>> = {
   HPE_HEADER_OVERFLOW: [
     "headers_too_large",

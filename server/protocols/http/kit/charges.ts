@@ -23,7 +23,7 @@ const free: Readonly<Record<string, RegExp>> = {
 
 type Head = Pick<IncomingMessage, "method" | "url">;
 
-/** Returns the kind of a request, which decides how much room it has. */
+/** Returns the kind of a request, which decides the limits that apply to it. */
 export function admissionKindOf({ method = "", url = "" }: Head, route: string): AdmissionKind {
   if (free[method]?.test(route) === true) {
     return "keeping";

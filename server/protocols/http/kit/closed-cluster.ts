@@ -10,7 +10,7 @@ type Records = Pick<Restores<unknown>, "mark" | "closure">;
 /** The routes that every user may call, and that work on a standby. */
 const aboutCluster = /^\/v1\/(cluster|access)\b/;
 
-/** Returns whether a client should look for another cluster. The replicator of a standby stays. */
+/** Returns whether a client should look for another cluster. A standby's replicator need not. */
 export function isClosedTo(request: FastifyRequest, { mark, closure }: Records): boolean {
   return isClosedForWrites(closure) || (isRestoring(mark) && isForKeys(request));
 }

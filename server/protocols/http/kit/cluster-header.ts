@@ -12,12 +12,12 @@ export function clusterRefusal(
   headers: IncomingHttpHeaders,
   service: Pick<ClusterService, "map">,
 ): ServiceError | null {
-  const meant = headers["flotilla-cluster-id"];
+  const named = headers["flotilla-cluster-id"];
   try {
     // The client has shown no token yet, so the error does not name this cluster.
-    return meant === undefined || meant === service.map.clusterId
+    return named === undefined || named === service.map.clusterId
       ? null
-      : new ServiceError("wrong_cluster", `this node is not of the cluster ${String(meant)}`);
+      : new ServiceError("wrong_cluster", `this node is not of the cluster ${String(named)}`);
   } catch (error) {
     if (error instanceof ServiceError) {
       return error;

@@ -32,10 +32,7 @@ interface WaitingRequest {
   readonly headBytes: number;
 }
 
-/**
- * Limits how many requests of one client connection are processed at the same time. Further
- * requests wait in order.
- */
+/** Limits how many requests of one connection run at the same time. Further ones wait in order. */
 export class HttpConnection {
   readonly account: Account;
   readonly lasting: LastingConnection;
@@ -52,7 +49,7 @@ export class HttpConnection {
   #unsentBytes = 0;
   #takenMs = performance.now();
   /** Time for which the client may leave the current answer unread, if it exceeds the limit. */
-  #patienceMs = 0;
+  #allowedStallMs = 0;
 
   constructor(
     socket: Socket,
@@ -164,13 +161,11 @@ export class HttpConnection {
 
   /** Lets the client read nothing for `ms` at a time, until `response` has ended. */
   allowStall(response: ServerResponse, ms: number): void {
-    this.#patienceMs = ms;
-    response.once("close", () => (this.#patienceMs = 0));
+    this.#allowedStallMs = ms;
+    response.once("close", () => (this.#allowedStallMs = 0));
   }
 
-  /**
-   * Returns whether the client has read nothing for `timeoutMs` although bytes are waiting for it.
-   */
+  /** Returns whether the client has read nothing for `timeoutMs`, although bytes wait for it. */
   isStalled(nowMs: number, timeoutMs: number): boolean {
     const { bytesWritten, writableLength } = this.#socket;
     const takenBytes = bytesWritten - writableLength;
@@ -181,13 +176,10 @@ export class HttpConnection {
       this.#takenBytes = takenBytes;
       this.#takenMs = nowMs;
     }
-    return nowMs - this.#takenMs >= Math.max(timeoutMs, this.#patienceMs);
+    return nowMs - this.#takenMs >= Math.max(timeoutMs, this.#allowedStallMs);
   }
 
-  /**
-   * Ends the requests of this connection, and releases its memory. Call it when the socket is
-   * closed.
-   */
+  /** Ends the requests of this connection, and releases its memory. Call it when it has closed. */
   closed(): void {
     const waitingBytes = this.#waiting.reduce(
       (sum, each) => sum + each.headBytes + each.bodyBytes,

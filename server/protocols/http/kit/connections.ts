@@ -39,7 +39,7 @@ export interface ConnectionsOptions {
 /** Estimated memory of the TLS state of a connection. */
 const tlsBytes = 32 * 1024;
 /** Interval at which the server looks for answers that nobody reads. */
-const lookMs = 1000;
+const stallCheckMs = 1000;
 /** Estimated time for reading the part of a large body in one slice; see body-reader.ts. */
 const bodySliceMs = 2;
 /** Size above which a body counts for `uploadsMax`. */
@@ -74,10 +74,7 @@ export class Connections {
     this.#injected = options.budget.open("no connection");
   }
 
-  /**
-   * Creates a server that calls `handler` for each request as soon as the connection's limits
-   * allow.
-   */
+  /** Creates a server that calls `handler` for each request as soon as the limits allow. */
   createServer(options: ServerOptions, handler: RequestListener): Server | TlsServer {
     // Node would refuse a missing Host and an unknown Expect by itself, outside of all limits.
     const server = this.#newServer({ ...options, requireHostHeader: false });
@@ -237,7 +234,7 @@ export class Connections {
   }
 
   #planLook(): Timer {
-    return systemTimers.after(lookMs, () => {
+    return systemTimers.after(stallCheckMs, () => {
       this.#look = this.#planLook();
       const nowMs = performance.now();
       // Busy clients get one interval to leave with an answer, so that they lose no request.

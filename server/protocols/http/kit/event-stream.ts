@@ -16,10 +16,7 @@ const aheadBytesMax = 16 * 1024;
  */
 const slowMs = 1000;
 
-/**
- * The data of an event as JSON. Large data is a Buffer, which several streams can send without a
- * copy.
- */
+/** The data of an event as JSON. Large data is a Buffer, which streams share without a copy. */
 export type EventData = string | Buffer;
 
 /** Converts the data of an event to JSON. */
@@ -28,9 +25,7 @@ export function eventData(document: object): EventData {
   return text.length > aheadBytesMax ? Buffer.from(text) : text;
 }
 
-/**
- * Sends server-sent events (WHATWG HTML, section 9.2) at the speed at which the client reads them.
- */
+/** Sends server-sent events (WHATWG HTML, 9.2) as fast as the client reads them. */
 export class EventStream {
   readonly #response: ServerResponse;
   readonly #exchange: Exchange;
@@ -81,8 +76,7 @@ export class EventStream {
     }
     this.#isFull = true;
     const timer = systemTimers.after(slowMs, () => this.#payForWaiting());
-    // If the connection closes, this function returns. The caller then sees that the request was
-    // aborted.
+    // This function also returns if the connection closes. The caller then sees the abort.
     this.#response.write(head);
     this.#response.write(data);
     await new Promise<void>((resolve) => {

@@ -36,7 +36,7 @@ const clientLeft = 499;
  * Returns the header if it is a valid traceparent, otherwise an empty string. An invalid header
  * must not be logged or sent to clients and other nodes.
  */
-function soundTraceparent(header: string): string {
+function validTraceparent(header: string): string {
   return header === "" || parseTraceparent(header) === null ? "" : header;
 }
 
@@ -67,7 +67,7 @@ export class Exchange extends Call {
     const header = request.headers["traceparent"];
     const traceparent = typeof header === "string" ? header : "";
     const span = options.tracer?.beginRequest(`HTTP ${request.method}`, traceparent) ?? null;
-    const trace = span?.traceparent ?? soundTraceparent(traceparent);
+    const trace = span?.traceparent ?? validTraceparent(traceparent);
     const forwarded = options.connections.accounts.openForwarded(request);
     const account = forwarded?.account ?? options.connections.accountOf(request);
     const client = forwarded?.address ?? request.socket.remoteAddress ?? "";
@@ -253,10 +253,7 @@ export class Exchange extends Call {
     });
   }
 
-  /**
-   * Returns the value of the Server-Timing header, such as `route;dur=0.1, total;dur=1.3`. Returns
-   * an empty string if no stage was measured.
-   */
+  /** Returns Server-Timing, such as `route;dur=0.1, total;dur=1.3`, or "" without stages. */
   serverTiming(): string {
     if (this.timings.size === 0) {
       return "";

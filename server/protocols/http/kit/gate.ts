@@ -23,10 +23,7 @@ const bearer = /^bearer +([^ ]+) *$/i;
 const basic = /^basic +([^ ]+) *$/i;
 const readingMethods = new Set(["GET", "HEAD"]);
 
-/**
- * Finds out which client has sent a request, and checks the access rule of the route before the
- * body is read.
- */
+/** Identifies the client of a request, and checks the route's rule before the body is read. */
 export class AccessGate {
   readonly #access: AccessControl;
   readonly #rightsMonitor: RightsMonitor;

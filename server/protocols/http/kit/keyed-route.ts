@@ -61,7 +61,7 @@ export function keyedRoute<Route extends RouteGenericInterface = RouteGenericInt
   return { config: { access: "admin", docs: withIdempotency(docs) }, handler } as const;
 }
 
-/** Keeps an answer, and resolves to the first one. The client gets one even if that fails. */
+/** Stores an answer, and resolves to the first stored one. If that fails, resolves to this one. */
 async function firstOf(keyed: KeyedChange, answer: JsonAnswer): Promise<JsonAnswer> {
   try {
     return JSON.parse(await keyed.keep(JSON.stringify(answer))) as JsonAnswer;

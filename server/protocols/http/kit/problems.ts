@@ -7,10 +7,7 @@ import type { Call } from "../../../data/keyspace/call.ts";
 import type { Log } from "../../../base/runtime/log.ts";
 import { answerEarly, isReceiving } from "./early-answer.ts";
 
-/**
- * Answers a request with an error as `application/problem+json`. All routes and Fastify itself use
- * this function for their errors.
- */
+/** Answers a request with `application/problem+json`. All routes and Fastify itself use it. */
 export function answerProblem(
   thrown: unknown,
   request: FastifyRequest,

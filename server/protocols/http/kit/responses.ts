@@ -4,16 +4,10 @@ import { sessionHeader } from "../forms/session-token.ts";
 import type { Exchange } from "./exchange.ts";
 import { addOldHeaders } from "../deprecated/answers.ts";
 
-/**
- * Headers as a list of name, value, name, value and so on. Node sends this form without further
- * checks.
- */
+/** Headers as a flat list: name, value, name, value. Node sends this form without checks. */
 export type HeaderList = string[];
 
-/**
- * Returns the headers that every answer has. They forbid caches to store the answer, because the
- * data can change at any moment.
- */
+/** Returns the headers of every answer. They forbid caching, because data can change any time. */
 export function commonHeaders(exchange: Exchange): HeaderList {
   const headers = ["Cache-Control", "no-store", "X-Request-Id", exchange.id];
   if (exchange.trace !== "") {

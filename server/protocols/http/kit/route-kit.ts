@@ -21,10 +21,7 @@ const dayMs = 86_400_000;
 
 declare module "fastify" {
   interface FastifyRequest {
-    /**
-     * The request with its answer. A hook sets it before the handler and the other hooks of the
-     * route run.
-     */
+    /** The request with its answer. It is set before the route's handler and other hooks run. */
     exchange: Exchange;
   }
   interface FastifyContextConfig {
@@ -66,10 +63,7 @@ export interface RouteDocs {
   readonly responses: Readonly<Record<number, ResponseDocs>>;
 }
 
-/**
- * Returns the description of the same operation on a route that takes the key from `?key64=`
- * instead of from its path.
- */
+/** Describes the same operation on the route that takes the key from `?key64=`. */
 export function withKey64(docs: RouteDocs): RouteDocs {
   const { key = "", ...others } = docs.example ?? {};
   return {
@@ -131,10 +125,7 @@ export function streamTimeout(): Parameter<number | null> {
   return durationParameter("End the stream after this time. It has no end otherwise.", dayMs);
 }
 
-/**
- * Returns a signal that ends a stream: after its `timeout`, when the client disconnects, or when
- * the node stops.
- */
+/** Returns a signal that ends a stream at its `timeout`, a disconnect, or the node's stop. */
 export function streamSignal(request: CallRequest, timeoutMs: number | null): AbortSignal {
   const { gone, closing } = request.exchange;
   // Avoid `AbortSignal.timeout`: Node never frees it if combined signals are combined again.

@@ -248,7 +248,7 @@ function partialOf({ partial, skip_shard: skipped }: ScanForm, wantsLines: boole
  * in the JSON document, and in the bytes of the answer.
  */
 const formsOfItem = 3;
-/** Less memory needs no reservation: that of every request covers it. */
+/** A smaller amount needs no reservation, because that of every request covers it. */
 const heldAtOnceBytes = 8 * 1024;
 /** Size from which the lines of a stream are sent as one piece. */
 const pieceBytes = 16 * 1024;

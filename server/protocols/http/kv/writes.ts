@@ -96,10 +96,7 @@ export function writeForms(kit: RouteKit) {
 /** The result of `writeForms`. */
 export type WriteForms = ReturnType<typeof writeForms>;
 
-/**
- * Returns the query parameter `redirect`. With it, the client is redirected to the shard's leader
- * instead of having its request forwarded.
- */
+/** Returns the parameter `redirect`, which sends the client to the leader instead of forwarding. */
 export function redirectParameter(): Parameter<boolean> {
   return switchParameter("Answer 307 to the shard's leader instead of forwarding.");
 }
@@ -261,7 +258,7 @@ export async function append(kit: RouteKit, write: WriteOf<"append">): Promise<v
   });
 }
 
-/** Answers POST ?op=touch: sets the time to live of a key. Its value and revision do not change. */
+/** Answers POST ?op=touch: sets the time to live of a key, but not its value or revision. */
 export async function touch(kit: RouteKit, write: WriteOf<"touch">): Promise<void> {
   const { request, reply, key, form } = write;
   refuseBody(request.body, "touch");
@@ -356,8 +353,7 @@ function bodyOf(request: HttpKeyRequest): Uint8Array {
 
 function contentTypeOf(request: HttpKeyRequest): string {
   const type = request.raw.headers["content-type"];
-  // curl sends the content type of web forms with every `--data`, so this type says nothing about
-  // the value.
+  // curl sends the type of web forms with every `--data`, so it says nothing about the value.
   if (type === undefined || type === "application/x-www-form-urlencoded") {
     return defaultContentType;
   }

@@ -28,10 +28,7 @@ import { nextLink, readCursor, writeCursor } from "../forms/cursor.ts";
 import { withOldMembers } from "../deprecated/answers.ts";
 
 const bareRoute = "/v1/locks";
-/**
- * Maximum size of a body. The longest owner and value fit, even if JSON needs six characters for
- * each of their bytes.
- */
+/** Maximum size of a body. The longest owner and value fit, even fully escaped in JSON. */
 const bodyLimit = 64 * 1024;
 
 /**

@@ -8,10 +8,7 @@ pre{padding:.8em 1em;overflow:auto}table{border-collapse:collapse;width:100%}td,
 /** Content security policy of the page: no scripts, and other pages cannot embed it. */
 export const pagePolicy = "default-src 'none'; style-src 'unsafe-inline'; frame-ancestors 'none'";
 
-/**
- * Returns the page at `/errors`, which explains every error code. The `type` of each error links to
- * it.
- */
+/** Returns the page at `/errors`, which explains every code. Each error's `type` links to it. */
 export function errorPage(): string {
   const rows = Object.entries(errorDefinitions).map(
     ([code, { status, title, retryable, applied }]) =>

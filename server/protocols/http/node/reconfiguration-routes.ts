@@ -66,25 +66,19 @@ export const reconfigurationRoutes: Routes = (app, kit) => {
   });
   app.get<Named>("/v1/jobs/:id", metrics(docs.show), async (request, reply) => {
     refuseQuery(request);
-    const reconfiguration = await kit.service.operations.reconfiguration(
-      numberOf(request.params.id, "job"),
-    );
+    const found = await kit.service.operations.reconfiguration(numberOf(request.params.id, "job"));
     if (request.headers.accept?.includes("text/event-stream") === true) {
-      const send = (stream: EventStream, signal: AbortSignal) =>
-        follow(kit, reconfiguration, stream, signal);
+      const send = (stream: EventStream, signal: AbortSignal) => follow(kit, found, stream, signal);
       await sendLiveEvents({ kit, request, reply, timeoutMs: null, send });
     } else {
-      sendJson(reply, request.exchange, 200, reconfigurationJson(reconfiguration));
+      sendJson(reply, request.exchange, 200, reconfigurationJson(found));
     }
   });
   app.delete<Named>("/v1/jobs/:id", admin(docs.cancel), async (request, reply) => {
     const { timeout } = forms.plain.parseUrl(request);
     const id = numberOf(request.params.id, "job");
-    const reconfiguration = await kit.service.operations.cancel(
-      id,
-      await begin(kit, request, timeout),
-    );
-    sendJson(reply, request.exchange, 202, reconfigurationJson(reconfiguration));
+    const cancelled = await kit.service.operations.cancel(id, await begin(kit, request, timeout));
+    sendJson(reply, request.exchange, 202, reconfigurationJson(cancelled));
   });
 };
 
@@ -111,14 +105,14 @@ const nodeRoutes: Routes = (app, kit) => {
   const undrain = keyedRoute<Named>(kit, docs.undrain, async (request, once) => {
     const { timeout } = forms.plain.parseUrl(request);
     const id = nodeIdOf(request.params.id);
-    const reconfiguration = await kit.service.operations.undrain(
+    const drain = await kit.service.operations.undrain(
       id,
       await begin(kit, request, timeout),
       once,
     );
-    return reconfiguration === null
+    return drain === null
       ? { body: { node_id: id } }
-      : { status: 202, body: reconfigurationJson(reconfiguration) };
+      : { status: 202, body: reconfigurationJson(drain) };
   });
   const transfer = keyedRoute<Named>(kit, docs.transfer, async (request, once) => {
     const { timeout, to } = forms.transfer.parseUrl(request);
@@ -144,13 +138,10 @@ const machineRoutes: Routes = (app, kit) => {
       const { operations } = kit.service;
       const { timeout, dry_run: isDryRun } = forms.vacate.parseUrl(request);
       const name = machineNameOf(request);
-      const reconfigurations = isDryRun
+      const all = isDryRun
         ? operations.previewMachine(name, isRemoval)
         : await operations.vacateMachine(name, isRemoval, await begin(kit, request, timeout), once);
-      return {
-        status: isDryRun ? 200 : 202,
-        body: { jobs: reconfigurations.map(reconfigurationJson) },
-      };
+      return { status: isDryRun ? 200 : 202, body: { jobs: all.map(reconfigurationJson) } };
     });
   const undrain = keyedRoute<Machine>(kit, docs.undrain, async (request, once) => {
     const { timeout } = forms.plain.parseUrl(request);
@@ -225,25 +216,20 @@ async function follow(
 ): Promise<void> {
   let sentStep = -1;
   for (
-    let reconfiguration: Reconfiguration | undefined = first;
-    reconfiguration !== undefined && !signal.aborted;
+    let current: Reconfiguration | undefined = first;
+    current !== undefined && !signal.aborted;
   ) {
-    // Begin to wait before sending the event. Otherwise a change during the sending would be
-    // missed.
+    // Begin to wait first, so that a change during the sending is not missed.
     const changed = kit.service.operations.reconfigurationsChanged(signal);
-    if (reconfiguration.step !== sentStep) {
-      sentStep = reconfiguration.step;
-      await stream.send(
-        "job",
-        String(reconfiguration.step),
-        eventData(reconfigurationJson(reconfiguration)),
-      );
+    if (current.step !== sentStep) {
+      sentStep = current.step;
+      await stream.send("job", String(current.step), eventData(reconfigurationJson(current)));
     }
-    if (!isActive(reconfiguration)) {
+    if (!isActive(current)) {
       break;
     }
     await changed;
-    reconfiguration = kit.service.operations.reconfigurations().find(({ id }) => id === first.id);
+    current = kit.service.operations.reconfigurations().find(({ id }) => id === first.id);
   }
 }
 

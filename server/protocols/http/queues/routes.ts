@@ -201,7 +201,7 @@ async function finishJob(
       ? await kit.keyspace.tokenOfHolder(key, owner, call)
       : revisionOf(query.token, "token");
   const idempotency = idempotencyOf(request, new Uint8Array(0));
-  // Writes that share a command also share its deadline. It has left before a token is looked up.
+  // Writes that share a command also share its deadline. A token's look-up would miss that command.
   const coalescer = query.timeout === null && query.token !== null ? request.coalescer : undefined;
   const served = await kit.queues.finish(key, token, call, idempotency, coalescer);
   const { deleted, rewritten, revision } = served.value.result;

@@ -126,7 +126,7 @@ const standbyRoutes: Routes = (app, kit) => {
   const { restores } = kit.service;
   const forms = restoreForms(kit.config);
   const docs = standbyDocs(forms);
-  // A promotion can end the token of the commands that wait for it, so their refusal tells of it.
+  // A promotion can invalidate the token of a command that waits for it, so the refusal says so.
   const errorHandler = (error: unknown): never => {
     const place = isPromoted(restores.mark) ? restores.mark?.standby : undefined;
     if (place && error instanceof ServiceError && [401, 403].includes(error.status)) {
@@ -234,7 +234,7 @@ export function cursorOf(text: string): ContentsCursor {
   return { shard: Number(shard), start: Buffer.from(start, "base64url") };
 }
 
-/** Throws if a key or a value is above the limits of this node. Returns the room to check. */
+/** Throws if a key or a value is above this node's limits. Returns the disk space to check for. */
 function checkedSize(
   query: Omit<
     ReturnType<ReturnType<typeof restoreForms>["begin"]["parse"]>,

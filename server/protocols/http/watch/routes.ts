@@ -34,10 +34,7 @@ import {
 import type { WatchItem, WatchPositions, WatchStream } from "../../../base/api/service.ts";
 import type { Keyspace, KeysWatch } from "../../../data/keyspace/keyspace.ts";
 
-/**
- * Adds GET /v1/watch. It sends changes as server-sent events. A client can resume its watch on any
- * node.
- */
+/** Adds GET /v1/watch, which sends changes as server-sent events that any node can resume. */
 export const watchRoutes: Routes = (app, kit) => {
   const form = watchForm(kit);
   const quickBeats = new StreamHeartbeats(quickBeatMs);
@@ -49,8 +46,7 @@ export const watchRoutes: Routes = (app, kit) => {
       const ids = new WatchIds(kit.keyspace);
       const onLive = (): void => (isChecked ? stream.signal("live") : undefined);
       const watch = { ...watchRequestOf(form, request, ids), onLive, ids };
-      // Start the watch before the status is sent, so that an immediate error still gets its own
-      // status.
+      // Start the watch before sending the status, so that an immediate error gets its own status.
       const items = await kit.keyspace.watch(watch, callOf(request, null));
       const headers = isChecked ? ["Flotilla-Liveness", "true"] : [];
       const stream = new EventStream(reply, request.exchange, headers);
@@ -65,7 +61,7 @@ const quickBeatMs = 1000;
 /** Writes and checks the ids of one watch; see `encodePositions`. */
 class WatchIds {
   readonly #keyspace: Keyspace;
-  /** That of the start of the watch. A node without a map does not know it yet. */
+  /** The lineage at the start of the watch. A node without a map does not know it yet. */
   #lineage: string | null;
 
   constructor(keyspace: Keyspace) {
