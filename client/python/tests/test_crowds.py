@@ -62,7 +62,7 @@ def test_a_function_may_hang_or_update_in_its_turn(key, observer):
 
 
 def test_a_lock_pauses_while_its_queue_is_full(connect, proxy, key, observer, monkeypatch):
-    monkeypatch.setattr(claims.chance, "uniform", lambda _low, high: high)
+    monkeypatch.setattr(claims.rng, "uniform", lambda _low, high: high)
     with observer.lock(key):
         value = "v" * 4000
         for at in range(66):
