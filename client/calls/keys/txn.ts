@@ -10,12 +10,15 @@ import { keepingDelaysOf } from "./kept-delays.ts";
 /**
  * Runs a transaction in the form of the HTTP API, and returns the results of its operations. One
  * that finishes a job is urgent, because the job would run again if it came too late.
+ *
+ * @param onRivals receives the field `rivals` of the answer, or 0.
  */
 export async function runTransaction(
   caller: Caller,
   json: wire.TransactionJson,
   options: KeyOptions & LoadOptions,
   isUrgent = false,
+  onRivals: (count: number) => void = () => {},
 ) {
   const first = json.compare[0] ?? json.success[0] ?? json.failure[0];
   const key = first && wire.keyOf(first);
@@ -30,6 +33,7 @@ export async function runTransaction(
   );
   const document = wire.parseDocument(body);
   const succeeded = document["succeeded"] === true;
+  onRivals(Number(document["rivals"] ?? 0));
   const revision = wire.text(document["revision"]);
   const answers = wire.listOf(document["results"]);
   const operations = (succeeded ? json.success : json.failure).map(wire.operationOf);

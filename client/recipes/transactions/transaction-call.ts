@@ -33,6 +33,8 @@ export class TransactionCall<Result> {
   readonly #readErrors = new Set<unknown>();
   /** See `ReadWriteSet.contested`. It is that of the last attempt. */
   #contested: readonly string[] = [];
+  /** The number of rivals that the node has reported with the last commit. */
+  #rivals = 0;
   readonly #answers = new AnswerTimes();
 
   constructor(
@@ -84,7 +86,8 @@ export class TransactionCall<Result> {
       if (leftMs <= attemptMs) {
         throw conflictError(conflicts);
       }
-      const contention = { conflicts, attemptMs, leftMs, overloadMs: this.#answers.overloadMs };
+      const { overloadMs } = this.#answers;
+      const contention = { conflicts, attemptMs, leftMs, overloadMs, rivals: this.#rivals };
       const pauseMs = Math.random() * pauseLimitMs(contention);
       if (!(await this.#turn.wait(this.#contested, pauseMs))) {
         this.#throwIfAborted();
@@ -177,8 +180,11 @@ export class TransactionCall<Result> {
     const commitMs = Math.max(commitMsMin, commitAnswersMin * this.#answers.slowestMs);
     const call = this.#callOptions(Math.min(commitMs, this.#timeoutMs));
     const options = { ...call, ...(fence && { fence }) };
+    const onRivals = (count: number): void => {
+      this.#rivals = count;
+    };
     const request = this.#answers
-      .ofWrite(runTransaction(this.#caller, json, options, job !== null))
+      .ofWrite(runTransaction(this.#caller, json, options, job !== null, onRivals))
       .catch((error: unknown) => Promise.reject(this.#commitFailureOf(error, hasWrites)));
     const { succeeded } = await (job === null ? request : Job.awaitFinish(job, request));
     if (succeeded && job !== null) {
@@ -241,12 +247,15 @@ interface Contention {
   readonly leftMs: number;
   /** See `AnswerTimes.overloadMs`. */
   readonly overloadMs?: number;
+  /** Number of rivals that the node has reported. */
+  readonly rivals?: number;
 }
 
 const pauseMsMax = 2000;
 /** A pause takes at most this share of the time that is left. */
 const leftShareMax = 1 / 4;
 const overloadPauseMsMax = 30_000;
+const pauseMsPerRival = 50;
 
 /**
  * Returns the longest pause before the next attempt. The actual pause is a random part of it.
@@ -256,14 +265,20 @@ const overloadPauseMsMax = 30_000;
  * overlap. But new transactions do not pause, and would starve an old one whose pauses kept
  * growing. So the pause has a limit, which shrinks towards the deadline.
  *
- * On an overloaded cluster, a pause may be longer than the call. Otherwise the failing attempts of
- * many clients would leave no capacity for those that can commit.
+ * On an overloaded cluster, or among many rivals, a pause may be longer than the call. Otherwise
+ * the failing attempts of many clients would leave no capacity for those that can commit.
  */
-export function pauseLimitMs({ conflicts, attemptMs, leftMs, overloadMs = 0 }: Contention): number {
+export function pauseLimitMs(contention: Contention): number {
+  const { conflicts, attemptMs, leftMs, overloadMs = 0, rivals = 0 } = contention;
   if (overloadMs > 0) {
     return Math.min(overloadMs * 4 ** conflicts, overloadPauseMsMax);
   }
-  return Math.min(Math.max(1, attemptMs) * 4 ** conflicts, pauseMsMax, leftMs * leftShareMax);
+  const ownMs = Math.min(
+    Math.max(1, attemptMs) * 4 ** conflicts,
+    pauseMsMax,
+    leftMs * leftShareMax,
+  );
+  return Math.max(ownMs, Math.min(rivals * pauseMsPerRival, overloadPauseMsMax));
 }
 
 function conflictError(conflicts: number): NotDoneError {

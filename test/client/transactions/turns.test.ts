@@ -130,6 +130,21 @@ test("on an overloaded cluster, a pause may outlast the call", () => {
   assert.ok(pauseLimitMs({ ...contention, overloadMs: 3000 }) > 7000);
 });
 
+test("a transaction pauses longer for each rival that the node reports", async (context) => {
+  context.mock.method(Math, "random", () => 0.5);
+  const failed = { succeeded: false, revision: "1", results: [], rivals: 1000 };
+  const node = await startScriptedNode(context, answers(200, failed));
+  const client = new Flotilla({ endpoints: node.url });
+  context.after(() => client.close());
+  let runs = 0;
+  const write = (tx) => {
+    runs++;
+    tx.put("a", 1);
+  };
+  await assert.rejects(client.transaction(write, { timeout: "1s" }), { code: "conflict" });
+  assert.equal(runs, 1);
+});
+
 test("a client pauses while the queue of a lock is full", async (context) => {
   context.mock.method(Math, "random", () => 0.5);
   const node = await startScriptedNode(context, refuses(423, "locked"));

@@ -15,6 +15,7 @@ import {
   problem,
   type RouteDocs,
 } from "../kit/route-kit.ts";
+import { rivalsMin } from "./rival-counts.ts";
 
 const tags = ["many"];
 const nullableRecord = Type.Nullable(recordSchema);
@@ -106,6 +107,11 @@ export function txnDocs(form: AnyQueryForm): RouteDocs {
         "What ran, and one result per operation of that branch. The header Flotilla-Session covers all its shards.",
         Type.Object({
           succeeded: Type.Boolean(),
+          rivals: Type.Optional(
+            Type.Integer(
+              `If a comparison is false: the connections to this node whose transactions have recently failed with the same first compared key. Absent below ${rivalsMin}.`,
+            ),
+          ),
           revision: revisionSchema,
           shard: Type.Integer("The shard of the first key."),
           shards: Type.Array(Type.Integer(), "All shards of the transaction."),

@@ -20,6 +20,7 @@ import { sessionHeader } from "../forms/session-token.ts";
 import { sendJson } from "../kit/responses.ts";
 import { callOf, consistencyOf, readParameters, type Routes } from "../kit/route-kit.ts";
 import { compareOf, compareSchema } from "./compares.ts";
+import { RivalCounts } from "./rival-counts.ts";
 import { withOldHeader, withOldResults } from "../deprecated/answers.ts";
 import { safeResults } from "../deprecated/large-values.ts";
 
@@ -30,6 +31,7 @@ import { safeResults } from "../deprecated/large-values.ts";
 export const batchRoutes: Routes = (app, kit) => {
   const { batchBody, txnBody } = bodySchemas(kit.config.batchOperationsMax);
   const form = queryForm(readParameters(kit.config));
+  const rivalCounts = new RivalCounts();
 
   app.post<{ Body: Static<typeof batchBody> }>(
     "/v1/batch",
@@ -83,12 +85,24 @@ export const batchRoutes: Routes = (app, kit) => {
       }
       const [, session] = sessionHeader(request.headers, { ...served, value: result });
       void reply.type("application/json").header("Flotilla-Session", session);
-      return runWork(bytes, () =>
-        JSON.stringify(safeResults(request, jsonTransaction(served, ran))),
-      );
+      const rivals = result.succeeded ? null : countRivals(rivalCounts, compares, request);
+      return runWork(bytes, () => {
+        const answer = safeResults(request, jsonTransaction(served, ran));
+        return JSON.stringify(rivals === null ? answer : { ...answer, rivals });
+      });
     },
   );
 };
+
+/** Counts a failed transaction for its first compared key. See `RivalCounts.add`. */
+function countRivals(
+  counts: RivalCounts,
+  [first]: readonly Compare[],
+  { socket }: FastifyRequest,
+): number | null {
+  const connection = `${socket.remoteAddress} ${socket.remotePort}`;
+  return first === undefined ? null : counts.add(first.key, connection, performance.now());
+}
 
 /** Returns the schemas of both bodies, whose lists have at most `max` items. */
 function bodySchemas(max: number) {

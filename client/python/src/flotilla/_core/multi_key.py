@@ -27,6 +27,8 @@ T = TypeVar("T")
 _BATCH_ROUNDS_MAX = 5
 #: A cluster counts as overloaded if a read and the write after it both take so long.
 _OVERLOAD_SECONDS = 0.5
+#: The longest pause after a conflict grows by this time for each rival that the node reports.
+_PAUSE_SECONDS_PER_RIVAL = 0.05
 
 
 def batch(
@@ -116,6 +118,20 @@ def txn(
     timeout: Duration | None = None,
 ) -> Plan[TxnResult]:
     """Runs `success` if all comparisons hold, and otherwise `failure`, in one atomic step."""
+    result, _ = yield from _txn(cluster, success, compare, failure, fence, idempotency_key, timeout)
+    return result
+
+
+def _txn(
+    cluster: Cluster,
+    success: Iterable[Operation],
+    compare: Iterable[Compare],
+    failure: Iterable[Operation],
+    fence: Fence | None,
+    idempotency_key: str | None,
+    timeout: Duration | None,
+) -> Plan[tuple[TxnResult, int]]:
+    """Like `txn`, but also returns the number of rivals that the node has reported."""
     then = list(success)
     otherwise = list(failure)
     conditions = list(compare)
@@ -135,7 +151,8 @@ def txn(
     document = yield from _keeping_delays(cluster, then, conditions, send, timeout)
     ran = zip(then if document["succeeded"] else otherwise, document["results"], strict=True)
     results = [result_of(operation, result) for operation, result in ran]
-    return TxnResult(document["succeeded"], int(document["revision"]), results)
+    result = TxnResult(document["succeeded"], int(document["revision"]), results)
+    return result, document.get("rivals", 0)
 
 
 def update(
@@ -159,6 +176,7 @@ def update(
     reserve = min(0.5, limit / 4)
     pause = 0.005
     overload = 0.0
+    rivals = 0
     has_conflict = False
     turn = Turn(cluster.turns)
     try:
@@ -174,7 +192,9 @@ def update(
             if turn.may_write(contested):
                 sent = monotonic()
                 unchanged = _unchanged(reads, entries)
-                result = yield from _commit(cluster, writes, unchanged, fence, left - reading)
+                result, rivals = yield from _commit(
+                    cluster, writes, unchanged, fence, left - reading
+                )
                 if result.succeeded:
                     return result
                 writing = monotonic() - sent
@@ -182,10 +202,10 @@ def update(
                     overload = max(overload, reading + writing)
             has_conflict = True
             reserve = max(reserve, min(2 * reading, limit / 4))
-            # On an overloaded cluster, a pause may outlast the call.
+            # On an overloaded cluster, or among many rivals, a pause may outlast the call.
             overload *= 4
             pause = min(max(pause * 3, 4 * reading), 2, max(0, deadline - monotonic()) / 4)
-            chosen = rng.uniform(0, overload or pause)
+            chosen = rng.uniform(0, overload or max(pause, rivals * _PAUSE_SECONDS_PER_RIVAL))
             # The turn must leave time for the read, too.
             if not (yield from turn.wait(contested, chosen, deadline - 1.5 * reserve)):
                 break
@@ -214,9 +234,9 @@ def _commit(
     compare: Sequence[Compare],
     fence: Fence | None,
     timeout: float,
-) -> Plan[TxnResult]:
+) -> Plan[tuple[TxnResult, int]]:
     try:
-        return (yield from txn(cluster, writes, compare=compare, fence=fence, timeout=timeout))
+        return (yield from _txn(cluster, writes, compare, (), fence, None, timeout))
     except OutcomeUnknownError as error:
         error.idempotency_key = None  # Another call would read again, and be another request.
         raise
