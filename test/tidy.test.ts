@@ -82,7 +82,7 @@ describe("In this repository,", () => {
     machinePaths: "no file names a path of somebody's machine",
     commentWidth: `comments wrap at ${columnsMax} columns`,
     cycles: "no shipped file imports itself through others",
-    sharedNames: "no two exported classes share a name",
+    sharedNames: "an exported type has a unique name within the client, and within the server",
     readmes: "the main folders explain themselves in a README.md",
     fileLists: "a README that lists files lists those that there are",
     layoutTables: "README.md and CONTRIBUTING.md list the folders that there are",

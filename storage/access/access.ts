@@ -156,10 +156,7 @@ export interface AccessCommand {
   readonly atMs: number;
 }
 
-/**
- * The decision of the meta shard about a change. `epoch` is the epoch of the state after the
- * change.
- */
+/** The meta shard's answer to a change. `epoch` is that of the state after the change. */
 export type AccessOutcome =
   | {
       readonly type: "changed";

@@ -1,6 +1,5 @@
 import { difference, union } from "../../cluster/sharding/arcs.ts";
 import { noRoutingRules } from "../../cluster/sharding/routing.ts";
-import type { Revision } from "../../cluster/types.ts";
 import { CodecError } from "../codec/wire-codec.ts";
 import {
   bytesOfRows,
@@ -11,7 +10,7 @@ import {
   type ArcTransfer,
 } from "../commands/arc-commands.ts";
 import type { CommandOf, Result } from "../commands/commands.ts";
-import type { StateStore } from "../state/state-store.ts";
+import type { StateStore, TableOptions } from "../state/state-store.ts";
 import { stateTable } from "../state/state-tables.ts";
 import type { TransactionLedger } from "../transactions/ledger.ts";
 import { added, type MovingTable, rowMoves, storeRow, sumOf } from "./moving-table.ts";
@@ -19,11 +18,9 @@ import { changesPage, hasForeignRows, type MovingRows, scratchTables } from "./p
 import type { ShardArcs } from "./shard-arcs.ts";
 
 /** The parts of a shard's state machine that the steps of a move use. */
-export interface ArcStepsOptions {
-  readonly store: StateStore;
+export interface ArcStepsOptions extends TableOptions {
   readonly arcs: ShardArcs;
   readonly ledger: Pick<TransactionLedger, "parts">;
-  readonly nextRevision: () => Revision;
   /** Returns whether the shard has idempotency keys of feature level 1, which name no key. */
   readonly hasOldAnswers: () => boolean;
   /** Called when a release or an activation has changed the arcs. Must not throw. */

@@ -81,10 +81,7 @@ export class ByteWriter {
     buffer[this.#length++] = rest;
   }
 
-  /**
-   * Writes an integer as four bytes, big-endian. Unlike with `varuint`, the size does not depend on
-   * the value.
-   */
+  /** Writes an integer as four bytes, big-endian, so that its size is fixed. */
   u32(value: number): void {
     this.#reserve(4);
     this.#length = this.#buffer.writeUInt32BE(value, this.#length);
@@ -154,9 +151,7 @@ export class ByteWriter {
 
 const shared = new ByteWriter();
 
-/**
- * Encodes a value with `write`. All calls share one buffer, so `write` must not call this function.
- */
+/** Encodes a value with `write`, which must not call this function: all calls share a buffer. */
 export function encodeWith<T>(write: (writer: ByteWriter, value: T) => void, value: T): Uint8Array {
   // Discards the fields of an earlier call whose `write` threw. No other call can be in progress,
   // because writing is synchronous.
@@ -312,9 +307,7 @@ export function writeList<T>(
   }
 }
 
-/**
- * Reads the format version at the start of a message. Throws a CodecError if it is not `version`.
- */
+/** Reads the format version of a message. Throws a CodecError if it is not `version`. */
 export function expectVersion(reader: ByteReader, version: number, what: string): void {
   const found = reader.u8();
   if (found !== version) {

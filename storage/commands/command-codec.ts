@@ -8,7 +8,7 @@ import {
   type ByteWriter,
 } from "../codec/wire-codec.ts";
 import { commandField } from "./command-table.ts";
-import type { CommandEnvelope, IdempotencyKey, RequestId } from "./commands.ts";
+import type { Command, CommandEnvelope, IdempotencyKey, RequestId } from "./commands.ts";
 import { readFeatureLevel } from "./record-codec.ts";
 
 /*
@@ -26,6 +26,11 @@ const hasLevel = 4;
  */
 export function encodeCommandEnvelope(envelope: CommandEnvelope): Uint8Array {
   return encodeWithSingleCopy(writeEnvelope, envelope);
+}
+
+/** Encodes a command that a leader proposes by itself, and so needs no request id. */
+export function encodeOwnCommand(command: Command, level = firstFeatureLevel): Uint8Array {
+  return encodeCommandEnvelope({ level, request: null, idempotency: null, command });
 }
 
 /**

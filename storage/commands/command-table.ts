@@ -108,9 +108,7 @@ export function mayGrow(command: Command, shard: LeaderView | null = null): bool
   return describe(command.type).grows(command, shard);
 }
 
-/**
- * Returns false for the small commands with which nodes end transactions and keep a shard in order.
- */
+/** Returns false for the small commands with which nodes end transactions and maintain a shard. */
 export function changesData(command: Command): boolean {
   const isChange = ({ permission }: RequiredPermission): boolean =>
     permission === "write" || permission === "lock";

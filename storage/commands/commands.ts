@@ -136,10 +136,7 @@ export interface CommandOutcome {
   /** The shard's revision after the command. */
   readonly revision: Revision;
   readonly replayed: boolean;
-  /**
-   * True if the result was too large to be stored as a whole. The result then has null instead of
-   * every record.
-   */
+  /** True if the result was too large to be stored whole. Its records are then null. */
   readonly isAbridged: boolean;
 }
 
@@ -196,3 +193,11 @@ export type CommandResult =
   | ArcResult
   /** The result of acknowledge, revive, revision_close and the commands in time-commands.ts. */
   | { readonly type: "done" };
+
+/** Returns the handler of a command whose result is always `done`. */
+export function done<C>(apply: (command: C) => void): (command: C) => Result<"done"> {
+  return (command) => {
+    apply(command);
+    return { type: "done" };
+  };
+}

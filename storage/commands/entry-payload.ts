@@ -17,10 +17,7 @@ export interface EntryPayload {
    * higher revisions.
    */
   readonly floor: Revision;
-  /**
-   * Encoded commands (`CommandEnvelope`), in the order in which they are applied. They are views of
-   * the payload.
-   */
+  /** Encoded `CommandEnvelope`s in the order of their application, as views of the payload. */
   readonly commands: readonly Uint8Array[];
   /** Present if the leader wants the changes of this entry in the shard's feed. */
   readonly stamp?: FeedStamp | undefined;
@@ -62,9 +59,7 @@ function writePayload(writer: ByteWriter, payload: EntryPayload): void {
   writeList(writer, payload.commands, field.bytes.write);
 }
 
-/**
- * Decodes a payload, but not the commands in it. Throws CodecError if `bytes` are not a payload.
- */
+/** Decodes a payload, but not the commands in it. Throws CodecError if it is malformed. */
 export function decodeEntryPayload(bytes: Uint8Array): EntryPayload {
   return decodeWith(readPayload, bytes);
 }

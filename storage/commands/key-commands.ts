@@ -279,9 +279,7 @@ export type TransactionOperationResult =
       readonly previous: KeyRecord | null;
     }
   | Deletion
-  /**
-   * The result of increment and append. `value` is the same as in the result of the single command.
-   */
+  /** The result of increment and append. `value` is as in the result of the single command. */
   | {
       readonly type: "update";
       readonly created: boolean;

@@ -87,10 +87,7 @@ export type MapCommand =
       readonly ifEpoch: number;
     };
 
-/**
- * The result of a `MapCommand`. `epoch` is the epoch of the map after the command, or 0 if there is
- * no map.
- */
+/** The result of a `MapCommand`. `epoch` is that of the map afterwards, or 0 without a map. */
 export type MetaOutcome =
   | { readonly type: "changed"; readonly epoch: number }
   /**
@@ -259,9 +256,7 @@ export function encodeMetaCommand(command: MetaCommand): Uint8Array {
   return encodeWith(commandMessage.write, command);
 }
 
-/**
- * Decodes a command. Throws CodecError if `bytes` are not a command, or if its map is not valid.
- */
+/** Decodes a command. Throws CodecError if it is malformed, or if its map is not valid. */
 export function decodeMetaCommand(bytes: Uint8Array): MetaCommand {
   return decodeWith(commandMessage.read, bytes);
 }

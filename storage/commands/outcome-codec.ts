@@ -133,10 +133,7 @@ export function encodeOutcome(outcome: CommandOutcome): Uint8Array {
   return encodeWith(writeOutcome, outcome);
 }
 
-/**
- * Decodes a result. Byte fields are views of `bytes`. Throws CodecError if `bytes` are not a
- * result.
- */
+/** Decodes a result. Byte fields are views of `bytes`. Throws CodecError if it is malformed. */
 export function decodeOutcome(bytes: Uint8Array): CommandOutcome {
   return decodeWith(readOutcome, bytes);
 }

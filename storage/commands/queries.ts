@@ -81,9 +81,7 @@ export interface LocksQuery {
 
 /** A record with its remaining time to live. */
 export interface LiveRecord extends KeyRecord {
-  /**
-   * Milliseconds until the key expires, by this replica's clock. Null if the key does not expire.
-   */
+  /** Milliseconds until the key expires by this replica's clock, or null if it never does. */
   readonly expiresInMs: number | null;
 }
 
@@ -102,10 +100,7 @@ export interface ScanItem {
   readonly group?: Uint8Array;
 }
 
-/**
- * The state that a result was read from: after the log entry at `appliedIndex`, with this revision
- * of the shard.
- */
+/** The applied index and the revision of the state that a result was read from. */
 export interface AsOf {
   readonly revision: Revision;
   readonly appliedIndex: LogIndex;

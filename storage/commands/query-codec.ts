@@ -218,9 +218,7 @@ export function encodeQuery(query: Query): Uint8Array {
   return encodeWith(queryMessage.write, query);
 }
 
-/**
- * Decodes a query. Byte fields are views of `input`. Throws CodecError if `input` are not a query.
- */
+/** Decodes a query. Byte fields are views of `input`. Throws CodecError if it is malformed. */
 export function decodeQuery(input: Uint8Array): Query {
   return decodeWith(queryMessage.read, input);
 }
@@ -233,10 +231,7 @@ export function encodeQueryResult(result: QueryResult): Uint8Array {
     : encodeWith(movedResult.write, { lastMove, result });
 }
 
-/**
- * Decodes the result of a query. Byte fields are views of `input`. Throws CodecError if `input` are
- * not a result.
- */
+/** Decodes a result. Byte fields are views of `input`. Throws CodecError if it is malformed. */
 export function decodeQueryResult(input: Uint8Array): QueryResult {
   if (input[0] !== 2) {
     return decodeWith(plainResult.read, input);

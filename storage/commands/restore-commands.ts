@@ -329,10 +329,7 @@ export function isPromoted(mark: RestoreMark | null): boolean {
   return mark?.phase === "done" && mark.standby !== undefined;
 }
 
-/**
- * Returns the revision above which the cluster has continued since its restore, or 0 if it had
- * none.
- */
+/** Returns the revision above which the latest restore has continued, or 0 without a restore. */
 export function restoredRevisionOf(mark: RestoreMark | null): Revision {
   return mark?.phase === "done" ? mark.revision : Revision(0);
 }

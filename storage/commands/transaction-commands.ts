@@ -34,10 +34,7 @@ export interface TransactionAttempt {
   readonly home: ShardId;
 }
 
-/**
- * Locks the names of a part, and returns its verdict. Changes no key. Repeating it returns the same
- * verdict.
- */
+/** Locks the names of a part without changing a key. Returns its verdict, also if repeated. */
 export interface PrepareCommand {
   readonly type: "txn_prepare";
   readonly attempt: TransactionAttempt;

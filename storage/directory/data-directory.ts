@@ -154,10 +154,7 @@ export class DataDirectory {
     return this.#identity;
   }
 
-  /**
-   * Durably changes what the directory records about the cluster. A cluster id that is set cannot
-   * change.
-   */
+  /** Durably changes the directory's record of the cluster. A cluster id is set only once. */
   remember(changes: Partial<Membership>): Promise<void> {
     const written = this.#writing.then(async () => {
       const { clusterId } = this.#identity;

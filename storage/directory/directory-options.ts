@@ -7,10 +7,7 @@ import type { PayloadLimits } from "../payloads/payload-limits.ts";
 export interface DataDirectoryOptions {
   readonly path: string;
   readonly nodeId: NodeId;
-  /**
-   * Id of the cluster to which the node must belong. Null accepts the cluster that the directory
-   * records.
-   */
+  /** The cluster to which the node must belong. Null accepts the one that is recorded. */
   readonly clusterId: string | null;
   /** Other nodes in the settings. They may have copies of data that is damaged on this node. */
   readonly peers?: Iterable<NodeId>;

@@ -166,10 +166,7 @@ export class DiskSpace {
     return Math.max(0, this.limits.reserveBytes - this.#reservedBytes);
   }
 
-  /**
-   * Creates the reserve, or enlarges a smaller one. A disk with much free space does not need it
-   * yet.
-   */
+  /** Creates or enlarges the reserve. A disk with much free space does not need it yet. */
   async #makeReserve(freeBytes: number): Promise<void> {
     const { reserveBytes, lowBytes } = this.limits;
     if (this.#missingBytes === 0 || freeBytes > 4 * lowBytes) {

@@ -1,5 +1,4 @@
-import type { FileHandle } from "node:fs/promises";
-import { open } from "node:fs/promises";
+import { type FileHandle, open } from "node:fs/promises";
 import { isSealed, sealBytes, sealInPlace } from "../disk/checksum.ts";
 import { readU64, writeU64 } from "../disk/keys.ts";
 import type { TurnMarker } from "../log/database-log-store.ts";
@@ -26,10 +25,7 @@ export class FileTurnMarker implements TurnMarker {
     this.#written = sequence;
   }
 
-  /**
-   * Opens the file or creates it. A new or damaged file counts as turn 0, so it cannot reveal lost
-   * turns.
-   */
+  /** Opens or creates the file. A new or damaged one counts as turn 0, so it reveals no loss. */
   static async open(path: string): Promise<FileTurnMarker> {
     const file = await open(path, "a+").then(async (created) => {
       await created.close();

@@ -7,8 +7,7 @@ import {
   newestFeatureLevel,
 } from "../../cluster/feature-level.ts";
 import type { FoundingProposal } from "../../cluster/multiraft/interfaces/transport.ts";
-import type { NodeId } from "../../cluster/types.ts";
-import { isNodeId, NodeId as makeNodeId } from "../../cluster/types.ts";
+import { isNodeId, type NodeId, NodeId as makeNodeId } from "../../cluster/types.ts";
 import { crc32c } from "../disk/checksum.ts";
 import { syncDirectory } from "../disk/durable-file.ts";
 import { rejoinAdvice, StoreFailure, storeFailure } from "../disk/failure.ts";
@@ -39,9 +38,7 @@ export interface Membership {
    * later replaces this one. Null once the new cluster works.
    */
   readonly accepted: FoundingProposal | null;
-  /**
-   * Epoch of a cluster map that contained this instance when the node joined. 0 for founding nodes.
-   */
+  /** Epoch of a cluster map that had this instance when it joined. 0 for founding nodes. */
   readonly admittedEpoch: number;
   /** The highest feature level that the cluster has had while this directory was in use. */
   readonly featureLevel: FeatureLevel;

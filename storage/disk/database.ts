@@ -98,10 +98,7 @@ export interface KeyRange {
   readonly lt: Uint8Array;
 }
 
-/**
- * Options of an iteration. By default, it returns the current state in ascending order, with
- * values.
- */
+/** Options of an iteration. By default, it returns keys and values in ascending order. */
 export interface IterateOptions {
   /**
    * True if the iterator may stay open for long. An open iterator keeps the buffers and files of

@@ -1,7 +1,6 @@
 import { Buffer } from "node:buffer";
 import { assert } from "../../cluster/assert.ts";
-import type { Brand } from "../../cluster/types.ts";
-import { ShardId } from "../../cluster/types.ts";
+import { type Brand, ShardId } from "../../cluster/types.ts";
 import type { KeyRange } from "./database.ts";
 import { endOfPrefix } from "./key-ranges.ts";
 
@@ -45,10 +44,7 @@ export const recordKind = {
   end: 0xff,
 } as const;
 
-/**
- * Number of a table in a shard's state: the byte after the generation in a state key. Never reuse a
- * number.
- */
+/** The number of a table: the byte after the generation in a state key. Never reuse one. */
 export type StateTable = number;
 
 /** The table of user keys. Its rows can be stored with payloads. */
@@ -240,9 +236,7 @@ export function readU64(bytes: Uint8Array, offset: number): number {
   return high === 0 ? low : high * 0x1_0000_0000 + low;
 }
 
-/**
- * Reads an unsigned number from 4 big-endian bytes. Throws a RangeError when `bytes` end too early.
- */
+/** Reads an unsigned number from 4 big-endian bytes. Throws a RangeError if there are fewer. */
 export function readU32(bytes: Uint8Array, offset: number): number {
   const [a, b, c, d] = [bytes[offset], bytes[offset + 1], bytes[offset + 2], bytes[offset + 3]];
   if (a === undefined || b === undefined || c === undefined || d === undefined) {

@@ -13,10 +13,7 @@ import { reportNativeGarbage } from "./native-garbage.ts";
  * passes the deleted keys behind it. `endKey` keeps their number at zero.
  */
 
-/**
- * Maximum number of bytes that an iterator reads in one step. Larger steps need fewer trips to the
- * thread pool.
- */
+/** Maximum bytes in one step of an iterator. Larger steps need fewer trips to the thread pool. */
 const stepBytesMax = 1024 * 1024;
 /** Memory that the binding reserves for each row that a step asks for. */
 const rowSlotBytes = 64;

@@ -39,9 +39,7 @@ export interface LevelDatabaseOptions {
   readonly openFilesMax?: number | undefined;
 }
 
-/**
- * Number of keys that `clear` deletes at a time. That delays other writes by about a millisecond.
- */
+/** Number of keys that `clear` deletes at a time. Other writes wait about a millisecond. */
 const clearedKeysMax = 250;
 /** Maximum size of the writes that are not in a table yet: two write buffers. */
 const recentBytesMax = 32 * 1024 * 1024;

@@ -1,4 +1,4 @@
-import type { ResultOf } from "../commands/commands.ts";
+import { done, type ResultOf } from "../commands/commands.ts";
 import type { LargeAnswer, LargeCommand, LargeQuery } from "../commands/large-commands.ts";
 import type { LargeValue } from "../commands/large-manifest.ts";
 import type { StateStore } from "../state/state-store.ts";
@@ -39,11 +39,4 @@ export class LargeTables {
       ? { type: "upload", stage: this.uploads.stageOf(query) }
       : { type: "chunk", bytes: this.chunks.get(query) };
   }
-}
-
-function done<C>(apply: (command: C) => void): (command: C) => { readonly type: "done" } {
-  return (command) => {
-    apply(command);
-    return { type: "done" };
-  };
 }

@@ -24,9 +24,7 @@ export interface LiveTable {
 export interface LevelManifest {
   readonly path: string;
   readonly tables: readonly LiveTable[];
-  /**
-   * The tables that the manifest has listed since the store was last opened, also replaced ones.
-   */
+  /** All tables that were listed since the store was last opened, also replaced ones. */
   readonly everListed: readonly LiveTable[];
   /** The number of the oldest log whose records may be in no table. */
   readonly logNumber: number;
@@ -41,9 +39,7 @@ export function damagedFile(path: string, why: string): StoreFailure {
   return new StoreFailure("corrupt", `${path} is damaged (${why})`);
 }
 
-/**
- * Reads a file. Throws StoreFailure `corrupt` if the file is missing or if the disk cannot read it.
- */
+/** Reads a file. Throws StoreFailure `corrupt` if it is missing or unreadable. */
 export async function readStoreFile(
   path: string,
   read: (path: string) => Promise<Buffer> = readFile,
@@ -59,10 +55,7 @@ export async function readStoreFile(
   }
 }
 
-/**
- * Reads the manifest to which the file CURRENT refers. Throws StoreFailure `corrupt` if either file
- * is damaged.
- */
+/** Reads the manifest that CURRENT names. Throws StoreFailure `corrupt` if either is damaged. */
 export async function readManifest(store: string): Promise<LevelManifest> {
   const { path, records, end } = await readRecords(store);
   const tables = new Map<number, LiveTable>();
@@ -126,10 +119,7 @@ export async function restoreCurrent(store: string): Promise<boolean> {
   return true;
 }
 
-/**
- * Removes tables from the manifest. LevelDB then opens the store without them, and deletes their
- * files.
- */
+/** Removes tables from the manifest. LevelDB deletes their files when it opens the store. */
 export async function dropTables(
   manifest: LevelManifest,
   tables: readonly LiveTable[],

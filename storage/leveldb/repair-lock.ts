@@ -6,10 +6,7 @@ import { StoreFailure } from "../disk/failure.ts";
 import { LevelDatabase } from "../disk/level-database.ts";
 import { type LevelManifest, readManifest } from "./level-manifest.ts";
 
-/**
- * Returns the error of a start whose check is out of date, because another start has changed the
- * store.
- */
+/** Returns the error for a store that another start has changed since this one checked it. */
 export function overtaken(path: string): StoreFailure {
   return new StoreFailure(
     "locked",

@@ -88,9 +88,7 @@ export async function checkStore(
   return true;
 }
 
-/**
- * Returns the list of tables. If it is lost, moves the whole store to `damaged/` and returns null.
- */
+/** Returns the manifest. If it is lost, moves the whole store to `damaged/` and returns null. */
 async function findManifest(store: string, damage: StoreDamage): Promise<LevelManifest | null> {
   try {
     return await readManifest(store);
@@ -106,10 +104,7 @@ async function findManifest(store: string, damage: StoreDamage): Promise<LevelMa
   }
 }
 
-/**
- * Moves a store that cannot be opened to `damaged/`. Throws `error` again if its cause is not
- * damage.
- */
+/** Moves a store that cannot be opened to `damaged/`. Rethrows `error` unless it is damage. */
 export async function setAsideIfDamaged(
   store: string,
   damage: StoreDamage,
@@ -138,10 +133,7 @@ async function keepDamagedLogs(store: string, damage: StoreDamage): Promise<void
   }
 }
 
-/**
- * Number of tables that are read at the same time, so that the disk is busy while a table is
- * verified.
- */
+/** Number of tables that are read at once, so that the disk is busy while one is verified. */
 const readsAtOnce = 3;
 
 async function findDamagedTables(

@@ -292,9 +292,7 @@ function concerns(keys: KeyRange, shard: ShardId): boolean {
   );
 }
 
-/**
- * Returns whether the voters other than this node are a majority, so that they can elect a leader.
- */
+/** Returns whether the other voters are a majority, so that they can elect a leader. */
 function isMajorityWithout(nodeId: NodeId, voters: readonly NodeId[]): boolean {
   const others = voters.filter((voter) => voter !== nodeId);
   return voters.length === 0 || others.length * 2 > voters.length;

@@ -63,10 +63,7 @@ export function writeAppliedState(writer: FixedWriter, state: AppliedState): voi
   writer.bytes(state.extra);
 }
 
-/**
- * Reads the fields that `writeAppliedState` wrote. Throws StoreFailure `corrupt` if they are
- * damaged.
- */
+/** Reverses `writeAppliedState`. Throws StoreFailure `corrupt` if the fields are damaged. */
 export function readAppliedState(reader: FixedReader): AppliedState {
   return {
     index: LogIndex(reader.u64()),

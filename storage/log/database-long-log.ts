@@ -11,9 +11,7 @@ import { type TurnSegment, TurnIndex } from "./turn-index.ts";
 /** Limits for the size of the long log. */
 export interface LongLogLimits {
   readonly bytesMax: number;
-  /**
-   * Returns the size that the free disk space allows at the moment. By default, there is no limit.
-   */
+  /** Returns the size that the free disk space allows now. By default, there is no limit. */
   readonly roomBytes?: () => number;
 }
 

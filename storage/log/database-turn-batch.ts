@@ -1,16 +1,17 @@
 import { assert } from "../../cluster/assert.ts";
 import type { TurnBatch } from "../../cluster/multiraft/interfaces/store.ts";
-import type {
-  Configuration,
-  Entry,
-  HardState,
-  ShardId,
-  SnapshotMetadata,
-  Term,
+import {
+  type Configuration,
+  type Entry,
+  type HardState,
+  LogIndex,
+  Revision,
+  type ShardId,
+  type SnapshotMetadata,
+  type Term,
+  Term as makeTerm,
 } from "../../cluster/types.ts";
-import { LogIndex, Revision, Term as makeTerm } from "../../cluster/types.ts";
-import type { AppliedRecord } from "./applied-record.ts";
-import { encodeAppliedRecord } from "./applied-record.ts";
+import { type AppliedRecord, encodeAppliedRecord } from "./applied-record.ts";
 import type { KeyRange } from "../disk/database.ts";
 import { rejoinAdvice, StoreFailure } from "../disk/failure.ts";
 import type { LogChange, TurnChanges } from "./journal.ts";
@@ -18,13 +19,9 @@ import type { Generation } from "../disk/keys.ts";
 import { appliedKey, generationPrefix, prefixRange, recordKind } from "../disk/keys.ts";
 import type { StateContext, StateRecords } from "./database-state-batch.ts";
 import type { StateChange } from "./state-note.ts";
-import type { ShardHead } from "./shard-head.ts";
-import { newShardHead } from "./shard-head.ts";
+import { newShardHead, type ShardHead } from "./shard-head.ts";
 
-/**
- * State shared by all batches of a store: the head of each replica, and the functions that write
- * batches.
- */
+/** What all batches of a store share: the heads of the replicas, and the writing functions. */
 export interface BatchContext extends StateContext {
   /** The head of each replica as of the newest batch, which may not be written yet. */
   readonly heads: Map<ShardId, ShardHead>;
@@ -205,9 +202,7 @@ export class DatabaseTurnBatch implements TurnBatch, Omit<StateRecords, "putSpli
     return head;
   }
 
-  /**
-   * Returns the change of the shard's log in this turn. Adds an empty change if there is none yet.
-   */
+  /** Returns the change of the shard's log in this turn, after adding an empty one if needed. */
   #change(shard: ShardId): OpenChange {
     const known = this.#changes.get(shard);
     if (known !== undefined && known !== null) {

@@ -1,6 +1,5 @@
 import type { LogVerdict } from "../../cluster/multiraft/interfaces/store.ts";
-import type { Entry, ShardId } from "../../cluster/types.ts";
-import { LogIndex } from "../../cluster/types.ts";
+import { type Entry, LogIndex, type ShardId } from "../../cluster/types.ts";
 import { type Database, pairsOf } from "../disk/database.ts";
 import type { FoundChanges, LogChange, TurnChanges } from "./journal.ts";
 import { decodeJournalRecord } from "./journal.ts";
@@ -12,9 +11,7 @@ import { readStateNote } from "./state-note.ts";
 /** The log of one replica as found in the journal. */
 export interface FoundLog {
   readonly head: ShardHead;
-  /**
-   * If the verdict is `ok`, these are all entries after the compacted index up to the recorded end.
-   */
+  /** If the verdict is `ok`, all entries after the compacted index up to the recorded end. */
   readonly entries: readonly Entry[];
   readonly verdict: LogVerdict;
 }
@@ -96,10 +93,7 @@ function readable(changes: FoundChanges | null): TurnChanges {
 class ReplayedLog {
   #head: ShardHead | null = null;
   readonly #entries = new Map<number, Entry>();
-  /**
-   * First index that a damaged change may have affected. Null if all changes since the last reset
-   * are intact.
-   */
+  /** First index that damage since the last reset may have affected, or null. */
   #damagedFrom: LogIndex | null = null;
 
   replay(change: LogChange | "damaged"): void {
@@ -122,9 +116,7 @@ class ReplayedLog {
     this.#head = head;
   }
 
-  /**
-   * Deletes entries. Stops when the log is empty, because the range may have billions of indexes.
-   */
+  /** Deletes entries. Stops at an empty log, because the range may have billions of indexes. */
   #delete(first: number, last: number): void {
     for (let index = first; index <= last && this.#entries.size > 0; index++) {
       this.#entries.delete(index);

@@ -1,11 +1,9 @@
-import type { Entry, EntryType } from "../../cluster/types.ts";
-import { LogIndex, ShardId, Term } from "../../cluster/types.ts";
+import { type Entry, type EntryType, LogIndex, ShardId, Term } from "../../cluster/types.ts";
 import { crc32c } from "../disk/checksum.ts";
 import type { RecordPart } from "../disk/database.ts";
 import { StoreFailure } from "../disk/failure.ts";
 import { readU32 } from "../disk/keys.ts";
-import type { ShardHead } from "./shard-head.ts";
-import { readShardHead, writeShardHead } from "./shard-head.ts";
+import { readShardHead, type ShardHead, writeShardHead } from "./shard-head.ts";
 import {
   ByteWriter,
   CodecError,
@@ -33,10 +31,7 @@ export interface LogChange {
 /** The changes of one turn to all logs of a node. The value for a removed replica is null. */
 export type TurnChanges = ReadonlyMap<ShardId, LogChange | null>;
 
-/**
- * The changes of one turn as read from disk. The value is `damaged` for a shard whose change cannot
- * be read.
- */
+/** The changes of one turn as read from disk. An unreadable change is `damaged`. */
 export type FoundChanges = ReadonlyMap<ShardId, LogChange | null | "damaged">;
 
 /*
@@ -60,9 +55,7 @@ const tag = { removed: 0, changed: 1, reset: 2 } as const;
 const typeCodes: Readonly<Record<EntryType, number>> = { command: 1, noop: 2, config: 3 };
 const entryTypes: readonly EntryType[] = ["command", "noop", "config"];
 
-/**
- * Buffer for encoding all records. It can be reused at once, because the database copies its input.
- */
+/** Encodes all records. It can be reused at once, because the database copies its input. */
 const writer = new ByteWriter();
 
 /** Collects the payloads of at least `bytesMin` bytes, with their positions in a record. */
@@ -73,9 +66,7 @@ export interface LargePayloads {
 
 const noPayloads: LargePayloads = { bytesMin: Infinity, parts: [] };
 
-/**
- * Encodes the record of a turn, to be stored under `key`. The result is valid until the next call.
- */
+/** Encodes a turn's record, to be stored under `key`. The result is valid until the next call. */
 export function encodeJournalRecord(
   key: Uint8Array,
   changes: TurnChanges,

@@ -1,8 +1,6 @@
 import type { LogVerdict, RecoveredShard } from "../../cluster/multiraft/interfaces/store.ts";
-import type { Entry, ShardId } from "../../cluster/types.ts";
-import { LogIndex, Revision, Term } from "../../cluster/types.ts";
-import type { AppliedRecord } from "./applied-record.ts";
-import { decodeAppliedRecord, encodeAppliedRecord } from "./applied-record.ts";
+import { type Entry, LogIndex, Revision, type ShardId, Term } from "../../cluster/types.ts";
+import { type AppliedRecord, decodeAppliedRecord, encodeAppliedRecord } from "./applied-record.ts";
 import { type Database, type Databases, type KeyRange, pairsOf } from "../disk/database.ts";
 import { StoreFailure } from "../disk/failure.ts";
 import { allKeys, startsWith } from "../disk/key-ranges.ts";
@@ -30,8 +28,7 @@ import {
   statePrefixBytes,
   successor,
 } from "../disk/keys.ts";
-import type { ShardHead } from "./shard-head.ts";
-import { emptyConfiguration, newShardHead } from "./shard-head.ts";
+import { emptyConfiguration, newShardHead, type ShardHead } from "./shard-head.ts";
 
 const lostWrites = `the store has lost writes, and too few other nodes have them. ${noRepairAdvice}`;
 
@@ -183,10 +180,7 @@ async function linkStores({ log, state }: Databases, lastTurn: number): Promise<
   return { turn: lastTurn, stateSequence: rung + 1, rungs: [rung + 1], isBroken: false };
 }
 
-/**
- * A generation of a shard's state that has keys on disk. `kind` is the kind of these keys: state or
- * stagingRung.
- */
+/** A generation of a shard's state that has keys on disk, of the kind state or stagingRung. */
 interface FoundGeneration {
   readonly kind: number;
   readonly shard: ShardId;

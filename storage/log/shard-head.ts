@@ -9,9 +9,7 @@ import { CodecError, type ByteReader, type ByteWriter } from "../codec/wire-code
  */
 export interface ShardHead {
   readonly hardState: HardState;
-  /**
-   * Index of the last entry that compaction has removed. `compactedTerm` is the term of this entry.
-   */
+  /** Index of the last entry that compaction has removed. `compactedTerm` is its term. */
   readonly compactedIndex: LogIndex;
   readonly compactedTerm: Term;
   /** Index of the last entry in the log, or `compactedIndex` if the log is empty. */

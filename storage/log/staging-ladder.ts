@@ -1,7 +1,7 @@
 import type { ShardId } from "../../cluster/types.ts";
 import { type Database, type DatabasePair, pairsOf } from "../disk/database.ts";
-import type { Generation } from "../disk/keys.ts";
 import {
+  type Generation,
   generationPrefix,
   prefixRange,
   readU32,

@@ -1,48 +1,35 @@
 import { unlessDamaged } from "../../cluster/multiraft/replica/confined-damage.ts";
 import type { DueScope } from "../../cluster/multiraft/interfaces/state-machine.ts";
-import type { ArcSteps } from "../arcs/move-steps.ts";
-import type { ShardArcs } from "../arcs/shard-arcs.ts";
-import { encodeCommandEnvelope } from "../commands/command-codec.ts";
+import { encodeOwnCommand } from "../commands/command-codec.ts";
 import type { Command } from "../commands/commands.ts";
-import type { StoredFeed } from "../feed/feed.ts";
-import type { Idempotency } from "../retries/idempotency.ts";
-import type { ShardFeatures } from "../state/shard-features.ts";
-import type { StateStore } from "../state/state-store.ts";
-import type { DeadlineCosts, Deadlines } from "./deadlines/deadlines.ts";
+import type { DeadlineCosts } from "./deadlines/deadlines.ts";
 import type { KvStateMachineOptions } from "./machine-options.ts";
+import type { ShardTables } from "./shard-tables.ts";
 import { checkpointBytesOf, expirationBytesOf } from "./stored-bytes.ts";
-
-/** The parts of a shard's state machine that need commands when time passes. */
-export interface ExpiringTables {
-  readonly store: StateStore;
-  readonly features: ShardFeatures;
-  readonly deadlines: Deadlines;
-  readonly idempotency: Idempotency;
-  readonly arcs: ShardArcs;
-  readonly arcSteps: ArcSteps;
-  readonly feed: StoredFeed;
-}
 
 /** A command that does nothing. Its envelope or its log entry has the effect. */
 const idle: Command = { type: "ttl_checkpoint", remaining: [] };
 
 /** Finds the commands that the leader of a data shard proposes by itself. */
 export class DueCommands {
-  readonly #parts: ExpiringTables;
+  readonly #tables: ShardTables;
   readonly #options: Pick<KvStateMachineOptions, "clusterLevel" | "deadlines" | "stamp">;
   #levelOfferedMs = -Infinity;
 
-  constructor(parts: ExpiringTables, options: KvStateMachineOptions) {
-    this.#parts = parts;
+  constructor(tables: ShardTables, options: KvStateMachineOptions) {
+    this.#tables = tables;
     this.#options = options;
   }
 
   /** Returns the encoded commands that are due now. Expirations fill what is left of `limit`. */
   take(limit: number, scope: DueScope): readonly Uint8Array[] {
-    const { store, features, deadlines, idempotency, arcs, arcSteps, feed } = this.#parts;
+    const { store, features, deadlines, idempotency, arcs, arcSteps, feed } = this.#tables;
     const trim = feed.needsEntry(this.#options.stamp) ? idle : null;
     const own = [idempotency.due(), arcSteps.due(), trim].filter((command) => command !== null);
-    const first = [...this.#raise(), ...own.map((command) => encode(command, features.level))];
+    const first = [
+      ...this.#raise(),
+      ...own.map((command) => encodeOwnCommand(command, features.level)),
+    ];
     const costs: DeadlineCosts = {
       expiration: (of) => unlessDamaged(() => expirationBytesOf(of, store)),
       checkpoint: (of) => unlessDamaged(() => checkpointBytesOf(of, store)),
@@ -53,9 +40,9 @@ export class DueCommands {
 
   /** Returns the commands of a standby: kept answers expire there, and delays run. */
   ofStandby(): readonly Uint8Array[] {
-    const { idempotency, features, deadlines } = this.#parts;
+    const { idempotency, features, deadlines } = this.#tables;
     const command = idempotency.due();
-    const answers = command === null ? [] : [encode(command, features.level)];
+    const answers = command === null ? [] : [encodeOwnCommand(command, features.level)];
     return [...answers, ...deadlines.delayCheckpoints()];
   }
 
@@ -67,14 +54,13 @@ export class DueCommands {
     const { clusterLevel, deadlines } = this.#options;
     const level = clusterLevel();
     const nowMs = deadlines.clock();
-    if (level <= this.#parts.features.level || nowMs - this.#levelOfferedMs < deadlines.reofferMs) {
+    if (
+      level <= this.#tables.features.level ||
+      nowMs - this.#levelOfferedMs < deadlines.reofferMs
+    ) {
       return [];
     }
     this.#levelOfferedMs = nowMs;
-    return [encode(idle, level)];
+    return [encodeOwnCommand(idle, level)];
   }
-}
-
-function encode(command: Command, level: number): Uint8Array {
-  return encodeCommandEnvelope({ level, request: null, idempotency: null, command });
 }

@@ -1,23 +1,18 @@
 import { Revision } from "../../cluster/types.ts";
-import type { ShardArcs } from "../arcs/shard-arcs.ts";
-import type { ArcSteps } from "../arcs/move-steps.ts";
-import type {
-  BatchCommand,
-  BatchedWrite,
-  Command,
-  CommandOf,
-  CommandOutcome,
-  ResultOf,
+import {
+  type BatchCommand,
+  type BatchedWrite,
+  type Command,
+  type CommandOf,
+  type CommandOutcome,
+  done,
+  type ResultOf,
 } from "../commands/commands.ts";
 import { asAbridged } from "../commands/outcome-codec.ts";
 import type { Checkpoint } from "../commands/time-commands.ts";
 import type { PostponedExpiration } from "../transactions/rows.ts";
-import type { Deadlines } from "./deadlines/deadlines.ts";
-import type { Idempotency } from "../retries/idempotency.ts";
-import { KeyCommands, type KeyCommandsOptions } from "./keys/key-commands.ts";
-import type { Queues } from "./queues/queues.ts";
-import type { ShardRestore } from "./restore/shard-restore.ts";
-import type { Transactions } from "./keys/transactions.ts";
+import { KeyCommands } from "./keys/key-commands.ts";
+import type { ShardTables } from "./shard-tables.ts";
 import {
   TransactionSteps,
   type TransactionStepsOptions,
@@ -29,14 +24,7 @@ export type Handlers = {
 };
 
 /** The tables of a shard that commands change. */
-interface Tables extends KeyCommandsOptions, Omit<TransactionStepsOptions, "expire"> {
-  readonly deadlines: Deadlines;
-  readonly transactions: Transactions;
-  readonly queues: Queues;
-  readonly idempotency: Idempotency;
-  readonly restore: ShardRestore;
-  readonly arcs: ShardArcs;
-  readonly arcSteps: ArcSteps;
+interface Tables extends ShardTables, Pick<TransactionStepsOptions, "view" | "onUnlocked"> {
   /** Applies a write, unless its Idempotency-Key has an answer. */
   readonly applyOnce: (write: BatchedWrite) => CommandOutcome;
   readonly onExpired: () => void;
@@ -121,13 +109,6 @@ export function applyCommand<Type extends Command["type"]>(
   command: CommandOf<Type>,
 ): ResultOf<Type> {
   return handlers[type](command);
-}
-
-function done<C>(apply: (command: C) => void): (command: C) => { readonly type: "done" } {
-  return (command) => {
-    apply(command);
-    return { type: "done" };
-  };
 }
 
 /**

@@ -1,6 +1,5 @@
 import { unreachable } from "../../cluster/assert.ts";
 import { Revision } from "../../cluster/types.ts";
-import type { ShardArcs } from "../arcs/shard-arcs.ts";
 import { chunkKeyOf } from "../commands/large-commands.ts";
 import { fencesOf, keysOf, targetsOfCommand } from "../commands/command-table.ts";
 import {
@@ -38,49 +37,32 @@ import {
 } from "../commands/restore-commands.ts";
 import { stateTable } from "../state/state-tables.ts";
 import type { StateStore } from "../state/state-store.ts";
-import type { TransactionLedger } from "../transactions/ledger.ts";
 import type { PreparedPart } from "../transactions/rows.ts";
 import { type ChangeHistory, withPrevious } from "./keys/change-history.ts";
-import type { ShardRestore } from "./restore/shard-restore.ts";
-import type { Transactions } from "./keys/transactions.ts";
 import { withManifest } from "../commands/large-manifest.ts";
-import type { LargeTables } from "../large/large-tables.ts";
 import { sharesLane } from "../commands/lock-commands.ts";
 import type { HeldLocksQuery, MovedLock } from "../commands/moved-locks.ts";
 import { expiryClockOf } from "./deadlines/expiry-clock.ts";
 import { asMoved } from "./restore/moved-locks.ts";
 import { jobWithRest, withJob } from "../commands/job-state.ts";
+import type { ShardTables } from "./shard-tables.ts";
 
-/** The parts of a shard's state machine that queries use. */
-export interface KeyQueriesOptions {
-  readonly store: StateStore;
-  readonly keys: KeyTable;
-  readonly locks: LockTable;
-  readonly groups: TtlGroups;
-  readonly transactions: Transactions;
-  readonly ledger: TransactionLedger;
-  readonly large: LargeTables;
-  readonly history: ChangeHistory;
-  readonly arcs: ShardArcs;
-  readonly restore: ShardRestore;
-}
+type Tables = ShardTables & { readonly history: ChangeHistory };
 
-/**
- * Answers queries from the state at the time of the call. Queries of single keys are synchronous.
- */
+/** Answers queries from the state at the time of the call. Reads of single keys are synchronous. */
 export class KeyQueries {
   readonly #store: StateStore;
   readonly #keys: KeyTable;
   readonly #locks: LockTable;
   readonly #groups: TtlGroups;
-  readonly #options: KeyQueriesOptions;
+  readonly #tables: Tables;
 
-  constructor(options: KeyQueriesOptions) {
-    this.#store = options.store;
-    this.#keys = options.keys;
-    this.#locks = options.locks;
-    this.#groups = options.groups;
-    this.#options = options;
+  constructor(tables: Tables) {
+    this.#store = tables.store;
+    this.#keys = tables.keys;
+    this.#locks = tables.locks;
+    this.#groups = tables.groups;
+    this.#tables = tables;
   }
 
   get(key: Uint8Array): LiveRecord | null {
@@ -89,29 +71,29 @@ export class KeyQueries {
   }
 
   query(query: Query): QueryResult | Promise<QueryResult> {
-    const { ownership } = this.#options.arcs;
+    const { ownership } = this.#tables.arcs;
     if (ownership.row.arcs !== null && !namesOfQuery(query).every((name) => ownership.owns(name))) {
       return { type: "moved", ...this.#asOf() };
     }
     switch (query.type) {
       case "arcs": {
         const asOf = this.#asOf();
-        return this.#options.arcs
+        return this.#tables.arcs
           .query(query)
           .then((answer) => ({ type: "arcs", ...answer, ...asOf }));
       }
       case "restore_progress":
-        return { type: "restore_progress", ...this.#options.restore.progress, ...this.#asOf() };
+        return { type: "restore_progress", ...this.#tables.restore.progress, ...this.#asOf() };
       case "restore_gate":
-        return { type: "restore_gate", ...this.#options.restore.gate.state, ...this.#asOf() };
+        return { type: "restore_gate", ...this.#tables.restore.gate.state, ...this.#asOf() };
       case "restore_contents":
         return this.#contents(query);
       case "held_locks":
         return this.#heldLocks(query);
       case "holding": {
         const asOf = this.#asOf();
-        return this.#options.arcs
-          .holding(query, this.#options.ledger)
+        return this.#tables.arcs
+          .holding(query, this.#tables.ledger)
           .then((answer) => ({ type: "holding", ...answer, ...asOf }));
       }
       case "get":
@@ -126,11 +108,11 @@ export class KeyQueries {
         return this.#listLocks(query);
       case "upload":
       case "chunk":
-        return { ...this.#options.large.query(query), ...this.#asOf() };
+        return { ...this.#tables.large.query(query), ...this.#asOf() };
       case "txn_judge":
         return {
           type: "txn_judge",
-          verdict: this.#options.transactions.judge(query.part, this.#store.revision).verdict,
+          verdict: this.#tables.transactions.judge(query.part, this.#store.revision).verdict,
           marks: this.#marksOf(query.part),
           isLocked: this.writersOf(query).length > 0,
           ...this.#asOf(),
@@ -144,7 +126,7 @@ export class KeyQueries {
 
   /** Returns the prepared parts that may change the result of a query. */
   writersOf(query: Query): readonly PreparedPart[] {
-    const { locks } = this.#options.ledger;
+    const { locks } = this.#tables.ledger;
     switch (query.type) {
       case "get":
         return locks.writersOf([query.key]);
@@ -183,7 +165,7 @@ export class KeyQueries {
 
   #isUnchanged({ part, marks, since }: RecheckQuery): boolean {
     // The keys may have been on another shard in between.
-    const { past } = this.#options.arcs.ownership.row;
+    const { past } = this.#tables.arcs.ownership.row;
     const hasMoved = past.some(({ activated }) => (activated?.position ?? 0) > since);
     if (hasMoved || this.#marksOf(part).some((mark, at) => mark !== marks[at])) {
       return false;
@@ -194,7 +176,7 @@ export class KeyQueries {
         .filter((key, at) => key.length > 0 && marks[2 * at] === 0)
         .map((key) => latin1Of(key)),
     );
-    const changes = absent.size === 0 ? [] : this.#options.history.since(since);
+    const changes = absent.size === 0 ? [] : this.#tables.history.since(since);
     return (
       changes !== null &&
       ![...changes].some(({ events }) => events.some(({ key }) => absent.has(latin1Of(key))))
@@ -224,7 +206,7 @@ export class KeyQueries {
       return { type: "scan", items, more: false, ...none, ...asOf };
     }
     const isClosed = asOf.revision >= (query.at ?? 0);
-    const earlier = isClosed ? earlierKeys(this.#options.history, query) : null;
+    const earlier = isClosed ? earlierKeys(this.#tables.history, query) : null;
     if (earlier === null) {
       return { type: "expired", ...asOf };
     }
@@ -275,7 +257,7 @@ export class KeyQueries {
   /** Reads no values. The keys of `earlier` count if they existed before their change. */
   async #count(query: ScanQuery, earlier: readonly ChangeEvent[]): Promise<RangeCount> {
     const { start, end, limit, bytesMax } = query;
-    const isVisible = this.#options.arcs.visible();
+    const isVisible = this.#tables.arcs.visible();
     const changed = new Set(earlier.map(({ key }) => latin1Of(key)));
     const keyOf = (name: string): Uint8Array => Buffer.from(name, "latin1");
     const counts = (name: string): boolean =>
@@ -409,7 +391,7 @@ export class KeyQueries {
     },
     take: (row: StateRow) => boolean,
   ): Promise<boolean> {
-    const isVisible = this.#options.arcs.visible();
+    const isVisible = this.#tables.arcs.visible();
     let count = Math.min(rowsPerStep, range.limit + 1);
     const scan = this.#store.scan(range.table, range.start, range.end, isVisible, {
       reverse: range.reverse === true,
@@ -458,7 +440,7 @@ export class KeyQueries {
 
   #asOf(): AsOf {
     const { revision, position: appliedIndex } = this.#store;
-    const { lastMove } = this.#options.arcs.ownership;
+    const { lastMove } = this.#tables.arcs.ownership;
     return lastMove === 0 ? { revision, appliedIndex } : { revision, appliedIndex, lastMove };
   }
 }

@@ -269,10 +269,7 @@ export class KvStateMachine extends StoredMachine implements StateMachine {
     return this.#queries.get(key);
   }
 
-  /**
-   * Returns the holder of a lock, or null if it is free. The cost does not depend on the length of
-   * the queue.
-   */
+  /** Returns the holder of a lock, or null if it is free. Does not decode its queue. */
   lockHolder(lock: Uint8Array): LockParty | null {
     return this.#tables.locks.holder(lock);
   }
@@ -287,9 +284,7 @@ export class KvStateMachine extends StoredMachine implements StateMachine {
     return this.state.lengthOf(stateTable.keys, key);
   }
 
-  /**
-   * Answers a query from the current state. Returns a promise only for queries that read a range.
-   */
+  /** Answers a query from the current state. Only a query of a range returns a promise. */
   query(query: Query): QueryResult | Promise<QueryResult> {
     return this.#queries.query(query);
   }

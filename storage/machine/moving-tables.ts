@@ -17,7 +17,7 @@ import {
 } from "../retries/answer-rows.ts";
 import { expiryClockOf, remainingAt, type StoredTime } from "./deadlines/expiry-clock.ts";
 import type { StateRow } from "../state/state-scan.ts";
-import type { StateStore } from "../state/state-store.ts";
+import type { TableOptions } from "../state/state-store.ts";
 import { stateTable } from "../state/state-tables.ts";
 import { deadlinesOfRow } from "./deadline-restore.ts";
 import type { DeadlineId, Deadlines } from "./deadlines/deadlines.ts";
@@ -37,13 +37,11 @@ import { decodeStoredGroup, type TtlGroups, writeStoredGroup } from "./keys/ttl-
 import { uploadOfRow } from "../large/rows.ts";
 
 /** The parts of a shard's state machine whose rows move. */
-export interface MovingTablesOptions {
-  readonly store: StateStore;
+export interface MovingTablesOptions extends TableOptions {
   readonly deadlines: Deadlines;
   readonly locks: LockTable;
   readonly groups: TtlGroups;
   readonly idempotency: Idempotency;
-  readonly nextRevision: () => Revision;
 }
 
 const noTime: StoredTime = { remainingMs: 0, clockMs: null };

@@ -7,7 +7,7 @@ import { LargeTables } from "../large/large-tables.ts";
 import { Idempotency } from "../retries/idempotency.ts";
 import { RetryWindows } from "../retries/retry-windows.ts";
 import { ShardFeatures } from "../state/shard-features.ts";
-import type { StateStore } from "../state/state-store.ts";
+import type { StateStore, TableOptions } from "../state/state-store.ts";
 import { stateTable } from "../state/state-tables.ts";
 import { TransactionLedger } from "../transactions/ledger.ts";
 import { Deadlines } from "./deadlines/deadlines.ts";
@@ -21,8 +21,7 @@ import { Transactions } from "./keys/transactions.ts";
 import { TtlGroups } from "./keys/ttl-groups.ts";
 
 /** The tables that hold what clients have stored. */
-interface DataTables {
-  readonly store: StateStore;
+interface DataTables extends TableOptions {
   readonly features: ShardFeatures;
   readonly deadlines: Deadlines;
   readonly keys: KeyTable;
@@ -32,8 +31,6 @@ interface DataTables {
   readonly groups: TtlGroups;
   readonly queues: Queues;
   readonly idempotency: Idempotency;
-  /** Returns a new revision for a change by the current command. */
-  readonly nextRevision: () => Revision;
   readonly revision: () => Revision;
   readonly transactionAnswerBytesMax: number;
 }
@@ -107,10 +104,7 @@ export function leaderViewOf({ store, locks, keys, groups, deadlines }: ShardTab
   };
 }
 
-/**
- * Opens the tables of a state. `floor` returns the revision floor of the log entry that is being
- * applied.
- */
+/** Opens the tables of a state. `floor` returns the revision floor of the current log entry. */
 export function tablesOf(
   store: StateStore,
   options: KvStateMachineOptions,

@@ -85,10 +85,7 @@ export class AccessTable {
     return outcome;
   }
 
-  /**
-   * Adds the users and roles of a backup; see `withRestored`. With `replaces`, all others are
-   * deleted.
-   */
+  /** Adds the users and roles of a backup; see `withRestored`. `replaces` deletes all others. */
   restore(restored: RestoredAccess, replaces = false): void {
     this.#replace(withRestored(replaces ? withoutUsers(this.#state) : this.#state, restored));
   }

@@ -33,9 +33,7 @@ import {
 /** The value of a deletion, and of a read without values. */
 export const noValue: Uint8Array = new Uint8Array(0);
 
-/**
- * Maximum number of skipped ranges of revisions. One more compacts the history up to the oldest.
- */
+/** Maximum number of skipped ranges. One more compacts the history up to the oldest. */
 const skipsMax = 1000;
 
 /** The versions of all keys of a namespace. README.md describes the rows. */

@@ -33,14 +33,9 @@ const garbageShare = {
   quiet: 1 / 10,
   forced: 1 / 50,
 };
-/**
- * The node counts as busy for `quietMs` each time its log has grown by this share of a file's size.
- */
+/** The node counts as busy for `quietMs` whenever its log grows by this share of a file. */
 const busyShare = 1 / 16;
-/**
- * Maximum time for which the collection of deleted values waits for a quiet period, as a multiple
- * of `quietMs`.
- */
+/** Deleted values wait at most this multiple of `quietMs` for a quiet period. */
 const waitFactorMax = 6;
 /** Number of files that a round counts after a start. Each takes up to 8,000 reads of rows. */
 const countsPerRound = 6;
@@ -149,10 +144,7 @@ export class PayloadCollector {
     return nowMs - this.#busy.ms < limits.quietMs;
   }
 
-  /**
-   * Returns whether the file's deleted values have waited long enough. Replaced values keep
-   * waiting.
-   */
+  /** Returns whether the file's deleted values are overdue. Replaced values never are. */
   #isOverdue(info: PayloadFileInfo, nowMs: number): boolean {
     if (info.bytes - info.liveBytes - info.replacedBytes < garbageShare.quiet * info.bytes) {
       this.#deletedMs.delete(info);

@@ -39,9 +39,7 @@ export type KeyState =
   /** The key is new, but its client has used up its share of the space. */
   | { readonly type: "refused"; readonly retryAfterMs: number };
 
-/**
- * The rows in which the answer to a new key can be stored. Valid until the next answer is recorded.
- */
+/** The rows that can take the answer to a new key. Valid until the next answer is recorded. */
 export interface AnswerSlot {
   /** A row of its own. Null if `find` has not needed to read that row. */
   readonly own: NamedRow | null;
@@ -85,9 +83,7 @@ interface Totals {
  * answers, its leader proposes such a command whenever this much time has passed.
  */
 export const timePassedMsMax = 30_000;
-/**
- * Maximum number of answers that one `time_passed` command removes, so that applying it stays fast.
- */
+/** Maximum number of answers that one `time_passed` removes, so that applying it stays fast. */
 const removedMax = 128;
 /** The same limit for a shard that serves no clients. */
 const discardedMax = 1000;
@@ -120,9 +116,7 @@ export class KeptAnswers {
   #isChanged = false;
   /** Hashes of the answers that the current log entry has added. */
   #names: Uint8Array[] = [];
-  /**
-   * Disk space of each client's answers, for clients whose answers changed since the last `flush`.
-   */
+  /** Disk space of the answers of each client for which it has changed since the last `flush`. */
   readonly #clients = new Map<string, number>();
   #oldest: Page | null = null;
   #open: OpenBatch | null = null;
@@ -282,9 +276,7 @@ export class KeptAnswers {
     }
   }
 
-  /**
-   * Advances the shard's clock and removes expired answers. Returns whether the clock has advanced.
-   */
+  /** Advances the shard's clock and removes expired answers. Returns whether it has advanced. */
   pass({ clockMs, elapsedMs }: TimePassedCommand): boolean {
     const isCounted = clockMs === this.#totals.clockMs && elapsedMs > 0;
     if (isCounted) {

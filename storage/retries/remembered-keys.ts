@@ -33,10 +33,7 @@ interface Queued {
 export class RememberedKeys {
   readonly #store: StateStore;
   readonly #limits: StateLimits;
-  /**
-   * `#head` is the position of the oldest key in the queue, `#tail` the position of the next new
-   * key.
-   */
+  /** `#head` is the position of the oldest key in the queue, `#tail` that of the next new key. */
   #head = 0;
   #tail = 0;
   #areBoundsDirty = false;

@@ -1,6 +1,5 @@
 import type { SnapshotMetadata } from "../../cluster/types.ts";
-import type { AppliedState } from "../log/applied-record.ts";
-import { readAppliedState, writeAppliedState } from "../log/applied-record.ts";
+import { type AppliedState, readAppliedState, writeAppliedState } from "../log/applied-record.ts";
 import { FixedReader, FixedWriter } from "../codec/fixed-codec.ts";
 import { crc32c } from "../disk/checksum.ts";
 import { StoreFailure } from "../disk/failure.ts";
@@ -35,9 +34,7 @@ export type FrameType = (typeof frameType)[keyof typeof frameType];
 
 /** Content of the first frame. It describes the state in the snapshot. */
 export interface SnapshotHead {
-  /**
-   * The shard to which the snapshot belongs, according to the sender. The receiver must check it.
-   */
+  /** The shard of the snapshot, according to the sender. The receiver must check it. */
   readonly shard: number;
   readonly state: AppliedState;
 }

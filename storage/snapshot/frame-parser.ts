@@ -1,11 +1,11 @@
 import { StoreFailure } from "../disk/failure.ts";
 import { readU32 } from "../disk/keys.ts";
-import type { FrameType } from "./format.ts";
 import {
   checkPreamble,
   frameBytesMax,
   frameCrc,
   frameHeaderBytes,
+  type FrameType,
   frameType,
   preambleBytes,
 } from "./format.ts";
@@ -28,10 +28,7 @@ export class FrameParser {
     return this.#hasPreamble && this.#pendingBytes === 0;
   }
 
-  /**
-   * Adds a chunk and returns the frames that are complete now. The caller must not change the chunk
-   * afterwards.
-   */
+  /** Adds a chunk, which must not change afterwards. Returns the frames that are complete now. */
   *push(chunk: Uint8Array): Generator<SnapshotFrame> {
     this.#pending.push(chunk);
     this.#pendingBytes += chunk.length;
@@ -81,10 +78,7 @@ export class FrameParser {
     return first.subarray(0, count);
   }
 
-  /**
-   * Joins the first received pieces until they have `count` bytes. Returns the joined piece, which
-   * may be longer.
-   */
+  /** Joins the first received pieces into one of at least `count` bytes, and returns it. */
   #join(count: number): Uint8Array {
     const [first = new Uint8Array(0)] = this.#pending;
     if (first.length >= count) {

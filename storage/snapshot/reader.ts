@@ -1,7 +1,6 @@
 import type { SnapshotReader } from "../../cluster/multiraft/interfaces/state-machine.ts";
 import type { ShardId, SnapshotMetadata } from "../../cluster/types.ts";
-import type { AppliedRecord } from "../log/applied-record.ts";
-import { decodeAppliedRecord } from "../log/applied-record.ts";
+import { type AppliedRecord, decodeAppliedRecord } from "../log/applied-record.ts";
 import { openRow } from "../disk/sealed-row.ts";
 import type { Database, DatabaseIterator, DatabasePair } from "../disk/database.ts";
 import { StateDigest } from "../disk/digest.ts";

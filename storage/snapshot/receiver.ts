@@ -6,10 +6,9 @@ import { verifyRecord } from "../disk/checksum.ts";
 import type { Database, DatabaseBatch } from "../disk/database.ts";
 import { StateDigest } from "../disk/digest.ts";
 import { StoreFailure } from "../disk/failure.ts";
-import type { SnapshotFrame } from "./frame-parser.ts";
-import { FrameParser } from "./frame-parser.ts";
-import type { Generation } from "../disk/keys.ts";
+import { FrameParser, type SnapshotFrame } from "./frame-parser.ts";
 import {
+  type Generation,
   generationPrefix,
   prefixRange,
   recordKind,
@@ -87,10 +86,7 @@ export class SnapshotReceiver implements SnapshotWriter {
     }
   }
 
-  /**
-   * Makes the batch replace the shard's state with the received state. Returns the new applied
-   * record.
-   */
+  /** Makes the batch replace the shard's state with this one. Returns the new applied record. */
   install(batch: DatabaseTurnBatch): AppliedRecord {
     assert(this.#phase === "finished", "a snapshot is installed once, after it is finished");
     assert(this.#head !== null, "a finished snapshot has a header");

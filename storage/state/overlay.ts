@@ -143,10 +143,7 @@ export class Overlay {
     return written.values();
   }
 
-  /**
-   * Removes all rows of both layers. Call when a received state has replaced the state that they
-   * belong to.
-   */
+  /** Removes all rows of both layers. Call when a received state has replaced this one. */
   clear(): void {
     this.#current.clear();
     this.#changedBytes = 0;

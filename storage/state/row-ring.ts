@@ -6,9 +6,7 @@ import { Buffer } from "node:buffer";
  * and the whole row.
  */
 const headerBytes = 24;
-/**
- * Every row starts at a multiple of this number of bytes, so that typed arrays can read its header.
- */
+/** Every row starts at a multiple of this, so that typed arrays can read its header. */
 const alignment = 8;
 /** Value of the record size that marks a row that does not exist in the database. */
 const absent = 0xffff_ffff;
@@ -43,10 +41,7 @@ export class RowRing {
   readonly #places: Float64Array;
   readonly #buckets: Float64Array;
   readonly #bucketMask: number;
-  /**
-   * Position of the next row. Starts at the size of the buffer, so that position 0 can mean "no
-   * row".
-   */
+  /** Position of the next row. It starts at the buffer's size, so that 0 can mean "no row". */
   #next: number;
 
   /**

@@ -21,14 +21,9 @@ export interface StateLimits {
    * large, it is not kept at all.
    */
   readonly answerBytesMax: number;
-  /**
-   * Maximum number of idempotency keys of a shard that does not have the feature `kept_answers`.
-   */
+  /** Maximum number of idempotency keys of a shard without the feature `kept_answers`. */
   readonly idempotencyKeysMax: number;
-  /**
-   * Number of log entries for which a shard without the feature `kept_answers` keeps an idempotency
-   * key.
-   */
+  /** Number of log entries for which such a shard keeps an idempotency key. */
   readonly idempotencyEntriesMax: number;
   /**
    * Maximum disk space of the answers that a shard keeps for idempotency keys, in bytes. Beyond

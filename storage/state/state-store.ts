@@ -58,6 +58,13 @@ export interface FoundHead extends FoundRow {
   readonly tail?: SplitRecord["tail"];
 }
 
+/** The dependencies of every table whose changes take revisions. */
+export interface TableOptions {
+  readonly store: StateStore;
+  /** Returns a new revision for a change by the current command. */
+  readonly nextRevision: () => Revision;
+}
+
 /**
  * The state of one shard: tables of rows in a Database. Every state machine is built on it. Changed
  * rows wait in the overlay until a batch writes them to the database, together with the

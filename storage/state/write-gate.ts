@@ -30,9 +30,7 @@ export class WriteGate {
     this.#gate = this.#store.read(stateTable.restoreStage, gateRow, gateField.read) ?? neverClosed;
   }
 
-  /**
-   * Ignores a closing with a lower number. An opened gate closes again only with a higher number.
-   */
+  /** Ignores a lower number. A gate that has opened closes again only with a higher number. */
   set({ number, isClosed, standbyId }: GateState): void {
     const gate = { number, isClosed, standbyId };
     if (isLaterGate(gate, this.#gate)) {

@@ -17,7 +17,7 @@ import type {
   InquireCommand,
   PrepareCommand,
 } from "../commands/transaction-commands.ts";
-import type { StateStore } from "../state/state-store.ts";
+import type { TableOptions } from "../state/state-store.ts";
 import { branchOf, newestOf } from "./answers.ts";
 import { type KeyLock, locksFor } from "./key-locks.ts";
 import type { TransactionLedger } from "./ledger.ts";
@@ -31,8 +31,7 @@ export interface JudgedPart {
 }
 
 /** The parts of a shard's state machine that the steps of transactions use. */
-export interface TransactionStepsOptions {
-  readonly store: StateStore;
+export interface TransactionStepsOptions extends TableOptions {
   readonly ledger: TransactionLedger;
   readonly view: LeaderView;
   readonly transactions: {
@@ -40,7 +39,6 @@ export interface TransactionStepsOptions {
     judge(part: TransactionCommand, revision: Revision, level?: FeatureLevel): JudgedPart;
     finish(prepared: PreparedPart, commit: CommitDecision): void;
   };
-  readonly nextRevision: () => Revision;
   readonly transactionAnswerBytesMax: number;
   /** Applies an expiration that has waited for a key lock. */
   readonly expire: (overdue: PostponedExpiration) => void;

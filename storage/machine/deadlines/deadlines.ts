@@ -1,8 +1,7 @@
 import type { DueScope } from "../../../cluster/multiraft/interfaces/state-machine.ts";
-import { featureLevels, firstFeatureLevel } from "../../../cluster/feature-level.ts";
+import { featureLevels } from "../../../cluster/feature-level.ts";
 import type { Revision } from "../../../cluster/types.ts";
-import { encodeCommandEnvelope } from "../../commands/command-codec.ts";
-import type { Command } from "../../commands/commands.ts";
+import { encodeOwnCommand } from "../../commands/command-codec.ts";
 import type { DeadlineKind } from "../../commands/description.ts";
 import type { Checkpoint } from "../../commands/time-commands.ts";
 import { latin1Of } from "../../disk/key-ranges.ts";
@@ -82,10 +81,7 @@ class KindHeaps {
  */
 const leadGapMs = 1500;
 const checkpointStepMinMs = 1000;
-/**
- * Maximum number of deadlines that one call of `due` handles, so that it does not block the event
- * loop for long.
- */
+/** Maximum number of deadlines in one call of `due`, which blocks the event loop. */
 const wakesMax = 16_384;
 /** Maximum size of the records that the expirations of one call of `due` change. */
 const dueBytesMax = 4 * 1024 * 1024;
@@ -250,10 +246,7 @@ export class Deadlines {
     }
   }
 
-  /**
-   * Returns the remaining milliseconds, at least 0. Returns null if this replica has no such
-   * deadline.
-   */
+  /** Returns the remaining milliseconds, at least 0, or null if this replica has no deadline. */
   remainingMs(of: DeadlineId): number | null {
     const deadline = this.#find(of);
     return deadline === undefined ? null : this.#remaining(deadline, this.#options.clock());
@@ -319,10 +312,12 @@ export class Deadlines {
       }
     }
     if (plain.length > 0) {
-      commands.push(encode({ type: "ttl_checkpoint", remaining: plain }));
+      commands.push(encodeOwnCommand({ type: "ttl_checkpoint", remaining: plain }));
     }
     if (advances()) {
-      commands.push(encode(expiryClock.offer(nowMs, onClock ?? []), featureLevels.expiry_clock));
+      commands.push(
+        encodeOwnCommand(expiryClock.offer(nowMs, onClock ?? []), featureLevels.expiry_clock),
+      );
     }
     return commands;
   }
@@ -362,7 +357,9 @@ export class Deadlines {
     const of = publicId(deadline);
     const bytes = costs.expiration(of);
     if (bytes !== null) {
-      expirations.push(encode({ type: "expire", ...of, deadlineRevision: deadline.revision }));
+      expirations.push(
+        encodeOwnCommand({ type: "expire", ...of, deadlineRevision: deadline.revision }),
+      );
       left.bytes -= bytes;
       left.writes -= of.kind === "group" ? 1 + Math.floor(bytes / deletionBytes) : 1;
     }
@@ -401,7 +398,7 @@ export class Deadlines {
         );
       }
     }
-    return remaining.length > 0 ? [encode({ type: "ttl_checkpoint", remaining })] : [];
+    return remaining.length > 0 ? [encodeOwnCommand({ type: "ttl_checkpoint", remaining })] : [];
   }
 
   /** Lets nothing expire for a moment, because clients could not renew some records. */
@@ -409,10 +406,7 @@ export class Deadlines {
     this.#graceEndMs = this.#options.clock() + this.#options.graceMs;
   }
 
-  /**
-   * Records a call of `due`: begins the grace of a new leader, and refills the budget for
-   * checkpoints.
-   */
+  /** Begins the grace period if this replica is a new leader, and refills the checkpoint budget. */
   #beginRound(nowMs: number): void {
     if (nowMs - this.#askedMs > leadGapMs) {
       this.beginGrace();
@@ -433,9 +427,7 @@ export class Deadlines {
     return firstMs <= nowMs ? heap.first : undefined;
   }
 
-  /**
-   * Adds the checkpoint of a deadline to a round unless that is full, and plans the next attempt.
-   */
+  /** Adds a deadline's checkpoint to a round that is not full, and plans the next attempt. */
   #collect(deadline: Deadline, round: Round, mayAdd: boolean): void {
     const { checkpointIntervalMs, checkpointRecordsMax } = this.#options;
     const { nowMs, costs } = round;
@@ -550,10 +542,6 @@ export class Deadlines {
     const leftMs = Math.ceil(deadline.atMs - this.#offsetOf(deadline) - nowMs);
     return Math.max(0, Math.min(deadline.ttlMs, leftMs));
   }
-}
-
-function encode(command: Command, level = firstFeatureLevel): Uint8Array {
-  return encodeCommandEnvelope({ level, request: null, idempotency: null, command });
 }
 
 type StoredId = Pick<Deadline, "kind" | "name" | "owner">;

@@ -20,10 +20,7 @@ const blockBytesMin = 1024;
 const blocksPerHistory = 8;
 /** Maximum size of the newest changes that are also kept as objects. */
 const freshBytesMax = 32 * 1024;
-/**
- * These objects refer to whole log entries. This is the maximum ratio of those entries' size to
- * theirs.
- */
+/** Maximum size of the log entries that these objects refer to, relative to their own size. */
 const entryBytesPerFreshByte = 32;
 /** Readers share a decoded entry, and therefore its JSON, if it has a change of this size. */
 const sharedBytesMin = 4 * 1024;
@@ -35,18 +32,13 @@ const askBytesMax = 4 * 1024;
 const wholeBytesMin = 8 * 1024;
 /** Maximum ratio of the buffers that such changes refer to, to their own size. */
 const keptPerWholeByte = 1.125;
-/**
- * After a reader has asked for a previous value, further reads are expected for this many entries.
- */
+/** Number of entries for which one read of a previous value predicts further reads. */
 const wantedEntries = 1000;
 
 /** The previous values of the changes of an entry that are still on the disk, by ordinal. */
 type UnreadValues = readonly (StoredTail | undefined)[];
 
-/**
- * A buffer with some log entries, one after the other. Each entry is encoded as length, index and
- * changes.
- */
+/** A buffer with consecutive log entries, each encoded as length, index and changes. */
 interface Block {
   readonly bytes: Buffer;
   /** Offset of the first entry that has not been removed. */

@@ -143,10 +143,7 @@ export class KeyCommands {
     return { type: "touch", revision: record.modRevision, ttlMs: command.ttlMs };
   }
 
-  /**
-   * Removes a key whose time to live has passed. Returns false if the key no longer has this
-   * deadline.
-   */
+  /** Removes an expired key. Returns false if the key no longer has this deadline. */
   expire(key: Uint8Array, deadlineRevision: Revision): boolean {
     const found = this.#keys.find(key, false);
     const { record } = found;

@@ -183,10 +183,7 @@ export class Transactions {
     return null;
   }
 
-  /**
-   * Ends the claim of a key that was deleted, if one of the operations has the claim's token as its
-   * fence.
-   */
+  /** Ends the claim of a deleted key, if an operation has the claim's token as its fence. */
   #endClaims(operations: readonly BranchOperation[]): void {
     const deletions = operations.filter(({ type }) => type === "delete");
     const deleted = new Set(deletions.map(({ key }) => latin1Of(key)));

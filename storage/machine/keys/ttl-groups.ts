@@ -16,7 +16,7 @@ import {
   versionFor,
   writeStoredTime,
 } from "../deadlines/expiry-clock.ts";
-import type { FoundRow, StateStore } from "../../state/state-store.ts";
+import type { FoundRow, StateStore, TableOptions } from "../../state/state-store.ts";
 import { keyOfNumber } from "../../disk/keys.ts";
 import type { FeedGroup, FeedKey } from "../../feed/changes.ts";
 import type { StoredFeed } from "../../feed/feed.ts";
@@ -54,14 +54,11 @@ export interface StoredGroup extends StoredTime {
 }
 
 /** The parts of a shard's state machine that TTL groups use. */
-export interface TtlGroupsOptions {
-  readonly store: StateStore;
+export interface TtlGroupsOptions extends TableOptions {
   readonly deadlines: Deadlines;
   readonly keys: KeyTable;
   readonly features: ShardFeatures;
   readonly feed: StoredFeed;
-  /** Returns a new revision for a change by the current command. */
-  readonly nextRevision: () => Revision;
 }
 
 interface FoundGroup {

@@ -24,7 +24,7 @@ import {
 } from "./lock-row.ts";
 import type { ShardFeatures } from "../../state/shard-features.ts";
 import { soleRow, stateTable } from "../../state/state-tables.ts";
-import type { FoundRow, StateStore } from "../../state/state-store.ts";
+import type { FoundRow, StateStore, TableOptions } from "../../state/state-store.ts";
 
 /** Maximum number of clients in the queue of one lock. Must be equal on every replica. */
 export const lockWaitersMax = 1000;
@@ -49,15 +49,10 @@ interface FoundLock {
 }
 
 /** The parts of a shard's state machine that locks need. */
-export interface LockTableOptions {
-  readonly store: StateStore;
+export interface LockTableOptions extends TableOptions {
   readonly deadlines: Deadlines;
-  /** Returns a new revision for a change by the current command. */
-  readonly nextRevision: () => Revision;
   readonly features: ShardFeatures;
-  /**
-   * Called when a lock passes to a waiting owner, and when an owner loses its place in the queue.
-   */
+  /** Called when a waiting owner gets the lock, or loses its place in the queue. */
   readonly onWakeup: (lock: Uint8Array, owner: string) => void;
   /** Called when the claim of a key ends, unless it ends because the key was deleted. */
   readonly onClaimLost: (key: Uint8Array) => void;
@@ -286,10 +281,7 @@ export class LockTable {
     this.#options.deadlines.checkpoint({ kind, key: name, owner }, party.ttlMs, time, revision);
   }
 
-  /**
-   * Returns null if the fence allows the command. Otherwise returns the result of the refused
-   * command.
-   */
+  /** Returns the result of a command that its fence refuses, or null if the fence holds. */
   refusal(fence: Fence | null): Result<"lock_lost"> | null {
     if (fence === null) {
       return null;
@@ -300,10 +292,7 @@ export class LockTable {
       : { type: "lock_lost", holder: holder === null ? null : viewOf(holder) };
   }
 
-  /**
-   * Returns the holder, or null if the lock is free. The cost does not depend on the length of the
-   * queue.
-   */
+  /** Returns the holder, or null if the lock is free. Does not decode its queue. */
   holder(name: Uint8Array): LockParty | null {
     const { store } = this.#options;
     const changed = this.#changed.get(latin1Of(name));

@@ -10,7 +10,7 @@ import {
 } from "../../commands/job-state.ts";
 import { endOfPrefix, keyAfter, latin1Of } from "../../disk/key-ranges.ts";
 import { PrefixTree } from "../../disk/prefix-tree.ts";
-import type { StateStore } from "../../state/state-store.ts";
+import type { TableOptions } from "../../state/state-store.ts";
 import { stateTable } from "../../state/state-tables.ts";
 import type { ShardFeatures } from "../../state/shard-features.ts";
 import { isRewritten } from "../locks/claims.ts";
@@ -21,15 +21,12 @@ import { QueueStart } from "./queue-start.ts";
 import type { LockTable } from "../locks/lock-table.ts";
 
 /** The parts of a shard's state machine that queues use. */
-export interface QueuesOptions {
-  readonly store: StateStore;
+export interface QueuesOptions extends TableOptions {
   readonly keys: KeyTable;
   readonly locks: LockTable;
   readonly features: ShardFeatures;
   /** Returns whether the shard answers for a key. */
   readonly owns: (key: Uint8Array) => boolean;
-  /** Returns a new revision for a change by the current command. */
-  readonly nextRevision: () => Revision;
   /** Returns monotonic milliseconds. Only searches use it. */
   readonly clock: () => number;
 }

@@ -2,7 +2,7 @@ import { Revision } from "../../../cluster/types.ts";
 import { text, versioned } from "../../codec/fields.ts";
 import type { MovedLock, RestoreLocksCommand } from "../../commands/moved-locks.ts";
 import { remainingAt } from "../deadlines/expiry-clock.ts";
-import type { StateStore } from "../../state/state-store.ts";
+import type { TableOptions } from "../../state/state-store.ts";
 import { stateTable } from "../../state/state-tables.ts";
 import { isRewritten } from "../locks/claims.ts";
 import type { KeyTable } from "../keys/key-table.ts";
@@ -10,12 +10,9 @@ import type { StoredLock } from "../locks/lock-row.ts";
 import type { LockTable } from "../locks/lock-table.ts";
 
 /** The parts of a shard's state machine that moved locks need. */
-export interface MovedLocksOptions {
-  readonly store: StateStore;
+export interface MovedLocksOptions extends TableOptions {
   readonly keys: KeyTable;
   readonly locks: LockTable;
-  /** Returns a new revision for a change by the current command. */
-  readonly nextRevision: () => Revision;
 }
 
 const stampField = versioned("the stamp of moved locks", 1, text);
