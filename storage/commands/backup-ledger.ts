@@ -82,7 +82,7 @@ export interface BackupFailure {
 
 /** A change of the ledger. */
 export type BackupChange =
-  /** Gives the next scheduled backup to one node. */
+  /** Leases the next scheduled backup to one node. */
   | { readonly type: "claim"; readonly attempt: BackupAttempt }
   /** Shows the other nodes that the running attempt is alive. */
   | { readonly type: "renew" }
@@ -147,9 +147,7 @@ export function withReservations(
   const stored =
     known !== null && isAfter(known, reservations.stored) ? known : reservations.stored;
   const fresh = added.filter(({ stamp }) => !reservations.pending.some((it) => it.stamp === stamp));
-  const pending = [...reservations.pending, ...fresh].filter((reservation) =>
-    isAfter(reservation, stored),
-  );
+  const pending = [...reservations.pending, ...fresh].filter((it) => isAfter(it, stored));
   return { stored, pending: pending.slice(-pendingMax) };
 }
 

@@ -24,11 +24,10 @@ const stateTexts = {
   protected: "refuses the token of this command",
 } as const;
 
-/** One of these states. */
-export type ServingState = keyof typeof stateTexts;
+type ServingState = keyof typeof stateTexts;
 
 /** A fact that a command's message asserts. */
-export interface Fact {
+interface Fact {
   /** A caller that `pin` has bound to the cluster. */
   readonly caller: Caller;
   /** The cluster is in one of these states. */

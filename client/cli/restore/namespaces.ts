@@ -24,6 +24,7 @@ import { explainingInterruption, sameCommand } from "./interruptions.ts";
 export async function sendNamespaces(
   batches: AsyncIterable<readonly BackupRecord[]>,
   senderOf: (head: NamespaceHead) => NamespaceSender | null,
+  isStandby = false,
 ): Promise<void> {
   let sender: NamespaceSender | null = null;
   for await (const records of batches) {
@@ -32,7 +33,7 @@ export async function sendNamespaces(
         await sender?.flush();
         sender = senderOf(record);
         await sender?.begin();
-      } else if (record.type === "drop" || isNamespaceItem(record)) {
+      } else if ((isStandby && record.type === "drop") || isNamespaceItem(record)) {
         await sender?.add(record);
       }
     }

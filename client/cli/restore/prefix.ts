@@ -165,11 +165,7 @@ async function countOf(backup: Backup, isWanted: (record: BackupRecord) => boole
   return count;
 }
 
-function refuseConflicts(
-  counts: KeyCounts,
-  onConflict: KeySelection["onConflict"],
-  state: string,
-): void {
+function refuseConflicts(counts: KeyCounts, onConflict: string, state: string): void {
   if (onConflict === "fail" && counts.conflicting_keys > 0) {
     const found = `the cluster has other values for ${counted(counts.conflicting_keys, "key")}`;
     const missing = `and lacked ${counts.written_keys}`;

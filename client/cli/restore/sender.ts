@@ -20,8 +20,7 @@ export interface KeyCounts {
   ungrouped_keys: number;
 }
 
-/** One pass over a backup. */
-export interface BackupPass {
+interface BackupPass {
   /** Shown with the progress. */
   readonly title: string;
   /** The route with its query. */

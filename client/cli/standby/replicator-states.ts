@@ -138,9 +138,7 @@ export function reasonToStepAside(
   return null;
 }
 
-/**
- * Returns the next action of a replicator that stays. `isMoved`: the standby had another target.
- */
+/** Returns the next action of a replicator. `isMoved`: the standby had another target. */
 export function nextAction(
   { holder }: DecodedStandby,
   phase: ReplicatorPhase,

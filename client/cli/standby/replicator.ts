@@ -243,7 +243,9 @@ export class Replicator {
       const whole = await StandbyDifference.find(backup, async function* () {}, []);
       await client.begin(whole);
       // The namespaces of a former source are not being loaded, so the first step deletes them.
-      const change = switched ? await StandbyDifference.find(backup, client.list, []) : whole;
+      const change = switched
+        ? await StandbyDifference.find(backup, (what) => client.list(what), [])
+        : whole;
       const after = await source.positionOf(point);
       const load = () =>
         this.#apply(source, change, { ...after, applied: 0 }, after, switched !== null);
@@ -290,7 +292,7 @@ export class Replicator {
     let change: StandbyDifference | undefined;
     const apply = async (backup: Backup): Promise<Standby> => {
       const namespaces = (await new NamespaceAdmin(caller).list()).map(({ name }) => name);
-      change = await StandbyDifference.find(backup, client.list, namespaces);
+      change = await StandbyDifference.find(backup, (what) => client.list(what), namespaces);
       return this.#apply(source, change, { ...after, applied: 0 }, after, isWhole(standby));
     };
     const done = await this.#withHeartbeats(() =>
@@ -341,27 +343,21 @@ export class Replicator {
     return this.#client.confirm(standby, source.name, dated);
   }
 
-  /**
-   * Sends heartbeats during long work. Work that keeps failing sends none, so that an alert fires.
-   */
+  /** Sends heartbeats during long work, unless it keeps failing and must raise an alert. */
   async #withHeartbeats<T>(work: () => Promise<T>): Promise<T> {
     const state = { isOver: this.#phase === "failing" };
     const heartbeat = async (): Promise<void> => {
-      for (
-        await this.#options.sleep(heartbeatMs);
-        !state.isOver;
-        await this.#options.sleep(heartbeatMs)
-      ) {
+      await this.#options.sleep(heartbeatMs);
+      while (!state.isOver) {
         await this.#client.heartbeat().catch(() => {});
+        await this.#options.sleep(heartbeatMs);
       }
     };
     heartbeat().catch(() => {});
     return work().finally(() => (state.isOver = true));
   }
 
-  /**
-   * Brings a standby to the newest point, and opens it. After a failure, its replicator goes on.
-   */
+  /** Brings a standby to the newest point, and opens it. After a failure, it stays a standby. */
   async promote<Result>(
     promotion: Promotion<Result>,
   ): Promise<{ standby: Standby; result: Result }> {

@@ -63,9 +63,7 @@ const heldBytesMax = 16 * 1024 * 1024;
 const backupChain = "backup-";
 /** Pause of a replicator between two polls of its target. */
 export const pollMs = 1000;
-/**
- * The most polls between two searches for a gap, and the polls between two checks for ambiguity.
- */
+/** The most polls between two searches for a gap, and between two checks for ambiguity. */
 const searchPolls = { gap: 30, rival: 300 };
 
 /** A standby for which the last search has found nothing to do. */
@@ -81,8 +79,8 @@ interface IdleState {
 export class StandbySource {
   /** The name by which `promote` shall find the target. */
   readonly name: string;
-  readonly #target: Target;
-  readonly #options: { readonly keys: readonly BackupKey[] };
+  readonly target: Target;
+  readonly keys: readonly BackupKey[];
   readonly #damaged: { readonly chain: string; readonly number: number }[] = [];
   readonly #given: string | undefined;
   readonly #discard: string | undefined;
@@ -106,19 +104,11 @@ export class StandbySource {
     given?: string,
     discard?: string,
   ) {
-    this.#target = target;
+    this.target = target;
     this.name = name;
-    this.#options = { keys };
+    this.keys = keys;
     this.#given = given;
     this.#discard = discard;
-  }
-
-  get target(): Target {
-    return this.#target;
-  }
-
-  get keys(): readonly BackupKey[] {
-    return this.#options.keys;
   }
 
   /** Resolves to the newest point with segments of the history that an empty cluster wants. */
@@ -127,7 +117,7 @@ export class StandbySource {
     const history = chooseHistory(await this.#survey(), choice);
     // A standby may share the target, and store its first backup before its source does.
     if (history.clusterId === ownId && this.#given === undefined) {
-      const why = `${this.#target.name} has only backups of this cluster itself`;
+      const why = `${this.target.name} has only backups of this cluster itself`;
       throw refusal(`${why}, and none of a source`, exitCodes.notFound);
     }
     return this.#newestOf(history, true);
@@ -144,7 +134,7 @@ export class StandbySource {
     // Until its new chain has a base, the newest point is one from before the promotion.
     if (!point || ((await this.positionOf(point)).revision ?? 0) <= Number(final?.revision)) {
       const what = `continuous backup of the cluster ${id} since its promotion`;
-      throw new Exit(exitCodes.notFound, `${this.#target.name} has no ${what} yet.`);
+      throw new Exit(exitCodes.notFound, `${this.target.name} has no ${what} yet.`);
     }
     return point;
   }
@@ -152,20 +142,20 @@ export class StandbySource {
   /** Resolves to the age of the source's last sign of life, or to null if the next is overdue. */
   async signAgeMs(standby: Standby, nowMs: number): Promise<number | null> {
     const chain = this.#chainOf(standby);
-    const sign = chain && (await readSignOfLife(chain, this.#options));
+    const sign = chain && (await readSignOfLife(chain, { keys: this.keys }));
     const ageMs = Math.max(0, nowMs - (sign?.untilMs ?? 0));
     return sign && ageMs <= quietPolls(sign.manifest) * pollMs ? ageMs : null;
   }
 
   #survey(): Promise<Archive> {
-    const options = { ...this.#options, damaged: this.#damaged, cluster: this.#given };
-    return scanArchive(this.#target, options);
+    const options = { keys: this.keys, damaged: this.#damaged, cluster: this.#given };
+    return scanArchive(this.target, options);
   }
 
   #newestOf(history: ClusterHistory, needsChain: boolean): RestorePoint {
     const point = newestPoint(history, { needsChain });
     if (point === null) {
-      const why = `${this.#target.name} has no continuous backup with a base`;
+      const why = `${this.target.name} has no continuous backup with a base`;
       throw refusal(`${why}; see --backup-continuous`, exitCodes.notFound);
     }
     return point;
@@ -199,7 +189,7 @@ export class StandbySource {
     if (chain === null || idle.plan.type !== "current") {
       return false;
     }
-    const sign = await readSignOfLife(chain, this.#options);
+    const sign = await readSignOfLife(chain, { keys: this.keys });
     const isOwn =
       sign?.number === standby.applied &&
       [0, sign.manifest.revision].includes(standby.revision ?? 0) &&
@@ -222,12 +212,8 @@ export class StandbySource {
     }
     this.#pollsUntilAmbiguityCheck = searchPolls.rival;
     try {
-      await new StandbySource(
-        this.#target,
-        this.name,
-        this.#options.keys,
-        this.#given,
-      ).#chooseHistory(standby, true, false);
+      const fresh = new StandbySource(this.target, this.name, this.keys, this.#given);
+      await fresh.#chooseHistory(standby, true, false);
       return "";
     } catch (error) {
       return error instanceof ArchiveRefusal ? error.message : null;
@@ -278,7 +264,7 @@ export class StandbySource {
     if (histories.length > 0 && (isOther || wantsLatest)) {
       const history = chooseHistory({ ...archive, histories }, { given, isWhole: true });
       if (!isOther && !isSameCluster(history)) {
-        const why = `the newest history of ${this.#target.name} is not that of the standby, which is in ${standby.chain}`;
+        const why = `the newest history of ${this.target.name} is not that of the standby, which is in ${standby.chain}`;
         throw ambiguousHistory(why, histories);
       }
       const doubtful = wantsLatest ? backupsOfUnknownDescent(history) : [];
@@ -344,7 +330,7 @@ export class StandbySource {
   }
 
   #chainOf({ chain }: StandbyPosition): Chain | null {
-    return chainIn(this.#target, chain.replace(backupChain, ""));
+    return chainIn(this.target, chain.replace(backupChain, ""));
   }
 
   /** Resolves to the position of a point. `from` is the chain from which a standby comes. */
@@ -410,7 +396,7 @@ export class StandbySource {
     let fault: { readonly number: number; readonly error: BackupError } | null = null;
     for (;;) {
       const options = {
-        ...this.#options,
+        keys: this.keys,
         isThorough,
         given: this.#given,
         unreadable: fault?.number,
@@ -418,7 +404,7 @@ export class StandbySource {
       };
       const { applying, stamp, revision } = standby;
       const position = { chain, applied, applying, stamp, revision: revision || undefined };
-      const step = await nextStep(this.#target, position, options);
+      const step = await nextStep(this.target, position, options);
       if (step.type === "segments" && step.last >= standby.applying) {
         const read = await this.#read(step.chain, applied, step.last);
         if (read.found !== undefined) {
@@ -433,7 +419,7 @@ export class StandbySource {
         return step as PreparedStep;
       } else {
         // Segments of which the standby has a part are lost. Only a difference takes that back.
-        return (await nextStep(this.#target, { chain, applied: 0 }, options)) as PreparedStep;
+        return (await nextStep(this.target, { chain, applied: 0 }, options)) as PreparedStep;
       }
     }
   }
@@ -453,7 +439,8 @@ export class StandbySource {
       };
     const open = async (number: number): Promise<Backup> => {
       const segment =
-        held.get(number) ?? (await openSegment(chain, number, this.#options).catch(blame(number)));
+        held.get(number) ??
+        (await openSegment(chain, number, { keys: this.keys }).catch(blame(number)));
       const { manifest } = segment;
       const batches = async function* (): AsyncGenerator<RecordBatch> {
         try {
@@ -492,7 +479,7 @@ export class StandbySource {
   async findsDamage({ chain, first, last, bases: [base] }: RestorePoint): Promise<boolean> {
     const count = this.#damaged.length;
     for (let number = last; chain !== null && number >= first; number--) {
-      const found = await verifyBackup(segmentTarget(chain, number), this.#options).catch(
+      const found = await verifyBackup(segmentTarget(chain, number), { keys: this.keys }).catch(
         (error: unknown) => (isDamage(error) ? null : Promise.reject(error)),
       );
       if (
@@ -515,10 +502,10 @@ export class StandbySource {
 
   /** Resolves to the outline of a whole standby, or to null if its segment is lost. */
   async outlineAt(standby: Standby): Promise<readonly BackupRecord[] | null> {
-    const chain = chainIn(this.#target, standby.chain);
+    const chain = chainIn(this.target, standby.chain);
     if (this.#known?.position !== nameOf(standby) && chain !== null) {
       try {
-        const segment = await openSegment(chain, standby.applied, this.#options);
+        const segment = await openSegment(chain, standby.applied, { keys: this.keys });
         const outline = outlineAfter(await outlineOf(segment.manifest, batchesOf(segment)));
         this.remember(standby, outline);
       } catch (error) {

@@ -225,9 +225,7 @@ export class StandbyClient {
   }
 
   /** Lists the keys or TTL groups that the standby has. */
-  readonly list: ListContents = (what) => this.#list(what);
-
-  async *#list(what: Parameters<ListContents>[0]): ReturnType<ListContents> {
+  async *list(what: Parameters<ListContents>[0]): ReturnType<ListContents> {
     const route = pathWith(`${paths.restores}/contents`, { run: this.#run, ...what });
     for (let cursor: unknown = ""; typeof cursor === "string";) {
       const page = await post(this.#options.caller, route, Buffer.from(cursor));
@@ -293,7 +291,7 @@ export class StandbyClient {
 
   #sendNamespaces(batches: RecordBatches): Promise<void> {
     const { caller } = this.#options;
-    return sendNamespaces(batches, (head) => new NamespaceSender(caller, head, this.#run));
+    return sendNamespaces(batches, (head) => new NamespaceSender(caller, head, this.#run), true);
   }
 }
 

@@ -150,6 +150,11 @@ export function notStarted(): ServiceError {
   return new ServiceError("starting", "this node does not know the cluster map yet");
 }
 
+/** Returns the error of a request that the present state of the cluster does not allow. */
+export function clusterRefuses(detail: string): ServiceError {
+  return new ServiceError("cluster_refuses", detail);
+}
+
 /** Returns the error of a request that a stopping node ends. */
 export function shuttingDown(): ServiceError {
   return new ServiceError("shutting_down", "this node is shutting down: ask another node");

@@ -9,7 +9,8 @@ import type { NodeId, ShardId } from "../../../cluster/types.ts";
 import type { ShardCut } from "../../../storage/backup/records/begin-record.ts";
 import type { StoredDecision } from "../../../storage/transactions/rows.ts";
 import type { ServiceError } from "../../base/api/errors.ts";
-import { pause, type Timers } from "../../base/runtime/timers.ts";
+import { pause } from "../../base/runtime/timers.ts";
+import type { NodeEnv } from "../../routing/node-core.ts";
 import { errorOf, type CutFailure } from "./failures.ts";
 import {
   type BackupAnswer,
@@ -20,7 +21,7 @@ import {
 } from "./protocol.ts";
 
 /** The parts that a coordinator needs to make a cut. */
-export interface CutOptions {
+export interface CutOptions extends Pick<NodeEnv, "clock" | "wallClock" | "random" | "timers"> {
   /** Sends a request to the holder of a node. Resolves to null if there is no answer in time. */
   readonly ask: (
     node: NodeId,
@@ -30,10 +31,6 @@ export interface CutOptions {
   readonly leaderOf: (shard: ShardId) => NodeId | null;
   /** Returns the error for a shard that has lost its majority, otherwise null. */
   readonly lossOf: (shard: ShardId) => ServiceError | null;
-  readonly clock: () => number;
-  readonly wallClock: () => number;
-  readonly random: () => number;
-  readonly timers: Timers;
 }
 
 /** Frozen states of all shards that were current at one moment. */

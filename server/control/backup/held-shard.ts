@@ -175,9 +175,7 @@ export class HeldShard {
     return this.#isTornOnlyCopy || this.#replica.halt !== null;
   }
 
-  /**
-   * Whether a write has met damage, and no other replica can take over. The state stays as it is.
-   */
+  /** Whether a write has found damage, and no other replica can take over. */
   get #isTornOnlyCopy(): boolean {
     const { state, halt, hasOtherVoters } = this.#replica;
     return state.isTorn && halt === null && !hasOtherVoters;

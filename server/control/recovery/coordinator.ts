@@ -10,7 +10,7 @@ import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
 import { isNamespace } from "../../../cluster/sharding/namespaces.ts";
 import { metaShard, type NodeId, type ShardId } from "../../../cluster/types.ts";
 import type { Recovery, Revival } from "../../../storage/commands/recovery.ts";
-import { ServiceError } from "../../base/api/errors.ts";
+import { clusterRefuses, ServiceError } from "../../base/api/errors.ts";
 import type {
   RecoveryPlan,
   RecoveryResult,
@@ -38,7 +38,6 @@ import {
   planOf,
   type PlanCore,
   recoveryOf,
-  refusal,
   refuseHalfLoaded,
 } from "./plan.ts";
 import { Survivor } from "./survivor.ts";
@@ -98,7 +97,7 @@ export class MajorityRecovery implements RecoveryService {
       if (isNew) {
         await this.#ban(id, empty, { minRevision, halfLoaded }, writes);
       } else if (minRevision > recovery.floor) {
-        throw refusal(
+        throw clusterRefuses(
           `recovery ${id} has begun with the revision ${recovery.floor}, so it is too late for a higher --min-revision: repeat the command without it`,
         );
       }
@@ -201,7 +200,7 @@ export class MajorityRecovery implements RecoveryService {
     );
     const lacksJumps = !hasFeature(census.map.featureLevel, "clock_jumps");
     if (minRevision > 0 && lacksJumps && plan.shards.some(({ shard }) => isNamespace(shard))) {
-      throw refusal(
+      throw clusterRefuses(
         "below feature level 6, a namespace takes no --min-revision: repeat the command without it",
       );
     }
@@ -214,11 +213,11 @@ export class MajorityRecovery implements RecoveryService {
       this.#core.meta.propose({ type: "ban", recovery, ifEpoch }),
     );
     if (outcome.type === "refused") {
-      throw refusal(outcome.reason);
+      throw clusterRefuses(outcome.reason);
     }
     // A repeated proposal finds the map that it has changed itself.
     if (outcome.type === "stale" && this.#core.meta.recovery?.id !== id) {
-      throw refusal(`the cluster map has just changed: repeat flotilla recover apply ${id}`);
+      throw clusterRefuses(`the cluster map has just changed: repeat flotilla recover apply ${id}`);
     }
   }
 
@@ -252,7 +251,7 @@ export class MajorityRecovery implements RecoveryService {
         return false;
       }
       // An absent node may have revived a shard already. A second start would split the shard.
-      throw refusal(
+      throw clusterRefuses(
         `recovery ${recovery.id} has begun, but ${absentNodes(census).join(", ")} does not answer: ` +
           `start it and repeat this command. If it is lost, too, make a new plan: flotilla recover plan`,
       );
@@ -267,7 +266,7 @@ export class MajorityRecovery implements RecoveryService {
       );
       const differs = best && (best.lastTerm !== lastTerm || best.lastIndex !== lastIndex);
       if (hasStarted || differs === true) {
-        throw refusal(`shard ${shard} has changed since plan ${recovery.id}. ${again}`);
+        throw clusterRefuses(`shard ${shard} has changed since plan ${recovery.id}. ${again}`);
       }
     }
     await this.#revive(recovery, open, writes);
@@ -290,7 +289,7 @@ export class MajorityRecovery implements RecoveryService {
       writes.note();
     }
     if (objection !== undefined) {
-      throw refusal(`${objection}. ${again}`);
+      throw clusterRefuses(`${objection}. ${again}`);
     }
   }
 
@@ -322,7 +321,9 @@ export class MajorityRecovery implements RecoveryService {
       throw new ServiceError("starting", `${nodeId} does not know the cluster map yet: ${advice}`);
     }
     if (map === null) {
-      throw refusal(`${nodeId} has no replica of shard 0: ask a node that has kept its data`);
+      throw clusterRefuses(
+        `${nodeId} has no replica of shard 0: ask a node that has kept its data`,
+      );
     }
     return map;
   }
@@ -335,14 +336,16 @@ export class MajorityRecovery implements RecoveryService {
     for (const [id, { reachable, epoch }] of census.nodes) {
       const alive = absent.find((other) => reachable.includes(other));
       if (alive !== undefined) {
-        throw refusal(
+        throw clusterRefuses(
           `${alive} does not answer ${nodeId}, but it runs and is connected to ${id}: ` +
             "repair the network or stop that node, then try again",
         );
       }
       if (epoch > map.epoch) {
         const address = map.nodes.find((node) => node.id === id)?.httpAddress;
-        throw refusal(`${id} has a newer cluster map than ${nodeId}: use --endpoints ${address}`);
+        throw clusterRefuses(
+          `${id} has a newer cluster map than ${nodeId}: use --endpoints ${address}`,
+        );
       }
     }
   }
@@ -365,7 +368,7 @@ export class MajorityRecovery implements RecoveryService {
       return null;
     }
     if (!hasFeature(levelOf(id) ?? firstFeatureLevel, "recovery")) {
-      throw refusal(`${id} runs an older release, which cannot recover: upgrade it first`);
+      throw clusterRefuses(`${id} runs an older release, which cannot recover: upgrade it first`);
     }
     if (id === nodeId) {
       return this.#survivor.answer(request);
@@ -382,7 +385,7 @@ function unlessHaltedAgain(census: NodeStates, { id, shards }: Recovery): NodeSt
   for (const { shard } of shards) {
     const halt = intactReplicas(census, shard)[0]?.halt ?? null;
     if (halt !== null) {
-      throw refusal(
+      throw clusterRefuses(
         `recovery ${id} has restarted shard ${shard}, but it has halted at ${haltText(halt)}: see ${haltManual}`,
       );
     }

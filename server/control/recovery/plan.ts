@@ -11,7 +11,7 @@ import { isBanned, promotedReaders } from "../../../cluster/sharding/ban.ts";
 import type { ClusterMap, ShardRecord } from "../../../cluster/sharding/cluster-map.ts";
 import { metaShard, type NodeId, recoveryJump, type ShardId } from "../../../cluster/types.ts";
 import type { Recovery, Revival } from "../../../storage/commands/recovery.ts";
-import { ServiceError } from "../../base/api/errors.ts";
+import { clusterRefuses } from "../../base/api/errors.ts";
 import type { LostKeys, LostShard, RecoveryPlan } from "../../base/api/recovery.ts";
 import type { ReportedHalt, SurvivorState, ReplicaState } from "./messages.ts";
 
@@ -154,18 +154,24 @@ export function recoveryOf(
   floor: number,
 ): Recovery {
   if (plan.id === null) {
-    throw refusal("every shard has a majority of its voters, so there is nothing to recover");
+    throw clusterRefuses(
+      "every shard has a majority of its voters, so there is nothing to recover",
+    );
   }
   if (plan.id !== id) {
-    throw refusal(`the cluster has changed since plan ${id}, or there was no such plan. ${again}`);
+    throw clusterRefuses(
+      `the cluster has changed since plan ${id}, or there was no such plan. ${again}`,
+    );
   }
   const bare = plan.shards.filter(({ survivor }) => survivor === null).map(({ shard }) => shard);
   const needless = empty.filter((shard) => !bare.includes(shard));
   if (needless.length > 0) {
-    throw refusal(`only a shard without a survivor can start empty, not ${needless.join(", ")}`);
+    throw clusterRefuses(
+      `only a shard without a survivor can start empty, not ${needless.join(", ")}`,
+    );
   }
   if (bare.some((shard) => !empty.includes(shard))) {
-    throw refusal(
+    throw clusterRefuses(
       `no replica of shard ${bare.join(", ")} has survived. If a data directory with one still exists, start its node. ` +
         `To give up all keys of these shards, run: flotilla recover apply ${id} --empty ${bare.join()}`,
     );
@@ -190,7 +196,7 @@ export function refuseHalfLoaded(
 ): void {
   const halfLoaded = shards.filter(({ isHalfLoaded }) => isHalfLoaded).map(({ shard }) => shard);
   if (halfLoaded.some((shard) => !named.includes(shard))) {
-    throw refusal(
+    throw clusterRefuses(
       `shard ${halfLoaded.join(", ")} would open half loaded, because its survivor has missed the end of a restore; nothing was changed. ` +
         `Restore the backup into a new cluster, or accept the loss: repeat flotilla recover apply ${id} with --half-loaded ${halfLoaded.join()}`,
     );
@@ -210,15 +216,12 @@ function revivalOf({ map, nodes }: NodeStates, { shard, survivor }: LostShard): 
   const voters = map.shards.find(({ id }) => id === shard)?.voters ?? [];
   const node = [...voters, ...nodes.keys()].find((id) => nodes.get(id)?.mayStartEmpty === true);
   if (node === undefined || shard === metaShard) {
-    throw refusal(`no node can start shard ${shard} again: restore a backup into a new cluster`);
+    throw clusterRefuses(
+      `no node can start shard ${shard} again: restore a backup into a new cluster`,
+    );
   }
   return { shard, node, lastTerm: 0, lastIndex: 0 };
 }
 
 /** The advice for a plan that is out of date. */
 export const again = "Make a new plan: flotilla recover plan";
-
-/** Returns the error for a step of a recovery that was not made. */
-export function refusal(detail: string): ServiceError {
-  return new ServiceError("cluster_refuses", detail);
-}

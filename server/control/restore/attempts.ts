@@ -9,7 +9,7 @@ import {
   isRestoring,
   type RestoreMark,
 } from "../../../storage/commands/restore-commands.ts";
-import { ServiceError } from "../../base/api/errors.ts";
+import { clusterRefuses, ServiceError } from "../../base/api/errors.ts";
 import type { WriteTracker, WritingContext } from "../../base/api/writes.ts";
 import { pause } from "../../base/runtime/timers.ts";
 import type { NodeCore } from "../../routing/node-core.ts";
@@ -60,7 +60,7 @@ export class RestoreAttempts {
     if (this.#isUnsettled(mark)) {
       const detail =
         "a recovery has interrupted the restore, and the cluster is ending it; when `flotilla status` shows no restore, try again";
-      throw new ServiceError("cluster_refuses", detail);
+      throw clusterRefuses(detail);
     }
     return mark;
   }

@@ -1,5 +1,5 @@
 import { deadlineBytes } from "../../../storage/machine/deadlines/deadlines.ts";
-import { ServiceError } from "../../base/api/errors.ts";
+import { clusterRefuses } from "../../base/api/errors.ts";
 import type { RestoreSize } from "../../base/api/restores.ts";
 import { inMiB, capacitiesOf, sharesOf } from "../../data/large/disk-space.ts";
 import type { NodeCore } from "../../routing/node-core.ts";
@@ -28,14 +28,14 @@ export function checkCapacity(
   for (const { name, needed, usable } of capacitiesOf(shares, loads, size.diskBytes)) {
     if (needed > usable) {
       const lack = `node ${name} needs about ${inMiB(needed)} of disk space for this backup, and can use ${inMiB(usable)}`;
-      throw new ServiceError("cluster_refuses", `${lack}: give it a larger disk. ${otherwise}`);
+      throw clusterRefuses(`${lack}: give it a larger disk. ${otherwise}`);
     }
   }
   for (const [node, share] of shares) {
     if (share * allDeadlineBytes > keyDeadlineBytesMax) {
       const lack = `node ${node} needs about ${inMiB(share * allDeadlineBytes)} of memory for the times to live in this backup, and may use ${inMiB(keyDeadlineBytesMax)}`;
       const remedy = "start the nodes with a higher --memory-budget";
-      throw new ServiceError("cluster_refuses", `${lack}: ${remedy}. ${otherwise}`);
+      throw clusterRefuses(`${lack}: ${remedy}. ${otherwise}`);
     }
   }
 }

@@ -15,7 +15,7 @@ import {
 } from "../../../storage/commands/closure.ts";
 import type { KnownPromotion } from "../../../storage/commands/promotion-notes.ts";
 import { isRestoring } from "../../../storage/commands/restore-commands.ts";
-import { ServiceError } from "../../base/api/errors.ts";
+import { clusterRefuses, notStarted, ServiceError } from "../../base/api/errors.ts";
 import type { ClosureRequest } from "../../base/api/restores.ts";
 import { ownContext } from "../../base/api/service.ts";
 import type { WritingContext } from "../../base/api/writes.ts";
@@ -96,7 +96,7 @@ export class Closures {
     const found = await this.read();
     if (isRestoring(meta.restore) || (isShut(found) && !isAfterPromotion(found))) {
       const detail = "a switchover or a restore has closed this cluster; see `flotilla status`";
-      throw new ServiceError("cluster_refuses", detail);
+      throw clusterRefuses(detail);
     }
     const { id } = meta.backups.promotions?.known.findLast((it) => it.verdict !== "settled") ?? {};
     if (id !== undefined) {
@@ -190,7 +190,7 @@ export class Closures {
   #shardsWithGates() {
     const { map } = this.#core.meta;
     if (map === null) {
-      throw new ServiceError("starting", "this node does not know the cluster map yet");
+      throw notStarted();
     }
     const shards = map.shards.filter((it) => isDataShard(it) && !isUnfilled(it) && !it.retired);
     const namespaces = namespacesOf(map).filter(({ namespace }) => namespace.isOpen);
@@ -207,7 +207,7 @@ export class Closures {
       const proposal = this.#core.meta.propose({ type: "closure", closure });
       const outcome = await (writes?.ofProposal(proposal) ?? proposal);
       if (outcome.type === "refused") {
-        throw new ServiceError("cluster_refuses", outcome.reason);
+        throw clusterRefuses(outcome.reason);
       }
       if (outcome.type === "changed") {
         return closure;

@@ -1,6 +1,6 @@
 import { type BackupRecord, decodeBlock } from "../../../storage/backup/records/records.ts";
 import { isWhole, type RestoreMark } from "../../../storage/commands/restore-commands.ts";
-import { ServiceError } from "../../base/api/errors.ts";
+import { clusterRefuses, type ServiceError } from "../../base/api/errors.ts";
 import type { RestoreRequest } from "../../base/api/restores.ts";
 import { summaryOf } from "./outline.ts";
 
@@ -39,7 +39,7 @@ export function finishConditions(
   const promotion = (reason: string | null): FinishConditions => ({
     ...source,
     keys: null,
-    refusal: reason === null ? null : new ServiceError("cluster_refuses", reason),
+    refusal: reason === null ? null : clusterRefuses(reason),
   });
   if (mark.phase === "loading" && !isWhole(mark.standby)) {
     return promotion("the standby has no whole state");

@@ -37,16 +37,16 @@ export async function withRestoreLosses(
   const lossOf = (lost: LostShard): string => {
     const { shard, survivor, mayLose } = lost;
     if (shard === metaShard) {
-      return ofMeta(mayLose, mark);
+      return metaLoss(mayLose, mark);
     }
     if (survivor === null) {
       return mayLose;
     }
     if (isNamespace(shard)) {
       const record = core.meta.map?.shards.find(({ id }) => id === shard)?.namespace;
-      return ofNamespace(lost, found.namespaces.get(shard) ?? null, record, mayMissLoads);
+      return namespaceLoss(lost, found.namespaces.get(shard) ?? null, record, mayMissLoads);
     }
-    return ofData(lost, found.data.get(shard) ?? null, mark, isMetaLost, isHalfLoaded(lost));
+    return dataLoss(lost, found.data.get(shard) ?? null, mark, isMetaLost, isHalfLoaded(lost));
   };
   return shards.map((lost) => ({
     ...lost,
@@ -68,14 +68,14 @@ async function askReplicas(
   const found: ReplicaStates = { data: new Map(), namespaces: new Map() };
   const ask = async ([shard, node]: [ShardId, NodeId]): Promise<void> => {
     if (isNamespace(shard)) {
-      const status = await statusOn(core, node, shard);
-      if (status !== null) {
-        found.namespaces.set(shard, status);
+      const answer = await queryNamespaceReplica(core, node, shard, { type: "status" });
+      if (answer?.type === "status") {
+        found.namespaces.set(shard, answer);
       }
     } else if (shard !== metaShard) {
-      const progress = await progressOn(core, node, shard);
-      if (progress !== null) {
-        found.data.set(shard, progress);
+      const answer = await queryReplica(core, node, shard, { type: "restore_progress" });
+      if (answer?.type === "restore_progress") {
+        found.data.set(shard, answer);
       }
     }
   };
@@ -115,13 +115,13 @@ function halfLoadedTest(
   };
 }
 
-function ofMeta(mayLose: string, mark: RestoreMark | null): string {
+function metaLoss(mayLose: string, mark: RestoreMark | null): string {
   return isRestoring(mark) && (mark.standby === undefined || mark.phase !== "loading")
     ? `${mayLose}, and the users and roles of the backup ${mark.backupId}: if it has any, its keys stay closed until you run \`flotilla restore\` again or create an administrator`
     : mayLose;
 }
 
-function ofData(
+function dataLoss(
   { survivor, mayLose }: LostShard,
   progress: RestoreProgress | null,
   mark: RestoreMark | null,
@@ -163,7 +163,7 @@ function ofData(
     : `${mayLose}; keys of an abandoned restore may return`;
 }
 
-function ofNamespace(
+function namespaceLoss(
   { survivor, mayLose }: LostShard,
   status: NamespaceStatus | null,
   record: NamespaceRecord | undefined,
@@ -183,14 +183,4 @@ function ofNamespace(
   }
   const stopped = `on ${survivor?.node} stopped after ${status.keys} keys`;
   return `${mayLose}, and the namespace itself: it ${fateOfIncomplete(record?.name)}, because its load ${stopped}`;
-}
-
-async function progressOn(core: NodeCore, node: NodeId, shard: ShardId) {
-  const answer = await queryReplica(core, node, shard, { type: "restore_progress" });
-  return answer?.type === "restore_progress" ? answer : null;
-}
-
-async function statusOn(core: NodeCore, node: NodeId, shard: ShardId) {
-  const answer = await queryNamespaceReplica(core, node, shard, { type: "status" });
-  return answer?.type === "status" ? answer : null;
 }

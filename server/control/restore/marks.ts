@@ -8,7 +8,7 @@ import type {
   RestoreMark,
   RestoreMarkCommand,
 } from "../../../storage/commands/restore-commands.ts";
-import { ServiceError } from "../../base/api/errors.ts";
+import { clusterRefuses, ServiceError } from "../../base/api/errors.ts";
 import type { ClusterEvent } from "../../base/api/events.ts";
 import type { NodeCore } from "../../routing/node-core.ts";
 import { WriteTracker } from "../../base/api/writes.ts";
@@ -52,7 +52,7 @@ export async function changeMark(
       core.meta.propose({ type: "restore", mark, access: null, ...beside }),
     );
     if (outcome.type === "refused") {
-      throw new ServiceError("cluster_refuses", outcome.reason);
+      throw clusterRefuses(outcome.reason);
     }
     if (outcome.type === "changed") {
       return mark;

@@ -9,9 +9,7 @@ import { readMark } from "./marks.ts";
 import type { NamespaceWork } from "./namespace-work.ts";
 import { type RestoreAttempts, refuseDrops } from "./attempts.ts";
 
-/**
- * Makes a step in the load of one namespace: as a part of a whole restore, or while clients work.
- */
+/** Makes a step in the load of one namespace, in a whole restore or while clients work. */
 export async function loadNamespace(
   core: NodeCore,
   attempts: RestoreAttempts,

@@ -20,7 +20,7 @@ import {
   Refused,
 } from "../../../storage/namespace/requests.ts";
 import type { FencedStep } from "../../../storage/namespace/messages.ts";
-import { ServiceError } from "../../base/api/errors.ts";
+import { clusterRefuses, ServiceError } from "../../base/api/errors.ts";
 import type { ContentsPage, NamespaceLoadRequest } from "../../base/api/restores.ts";
 import { WriteTracker, type WritingContext } from "../../base/api/writes.ts";
 import type { LoadStep } from "../../data/keyspace/namespace-service.ts";
@@ -86,7 +86,7 @@ export class NamespaceWork {
       return attempt === null || (await this.#clear(head, id, attempt)) ? id : null;
     }
     if (found === undefined || found.id !== shard) {
-      throw refusal(`the namespace ${head.name} was deleted, or its load has not begun`);
+      throw clusterRefuses(`the namespace ${head.name} was deleted, or its load has not begun`);
     }
     if (step === "end") {
       await this.#checkCount(head, found.id);
@@ -188,7 +188,7 @@ export class NamespaceWork {
     for (const { id, namespace } of await this.#open()) {
       const status = await this.#loader.status(id, this.#context);
       if (status.isLoading || hasData(status) || (names.has(namespace.name) && isUsed(status))) {
-        return refusal(
+        return clusterRefuses(
           `the namespace ${namespace.name} is not empty; nothing was changed. Restore into a new cluster, or bring one namespace back into this one with \`flotilla restore --namespace\``,
         );
       }
@@ -200,7 +200,9 @@ export class NamespaceWork {
   async checkAll(outline: readonly BackupRecord[]): Promise<void> {
     for (const [head, shard] of await this.#shardsOf(outline)) {
       if (shard === undefined || !(await this.#loader.status(shard, this.#context)).isLoading) {
-        throw refusal(`the namespace ${head.name} has not arrived; run \`flotilla restore\` again`);
+        throw clusterRefuses(
+          `the namespace ${head.name} has not arrived; run \`flotilla restore\` again`,
+        );
       }
       await this.#checkCount(head, shard);
     }
@@ -243,10 +245,7 @@ export class NamespaceWork {
     return closed;
   }
 
-  /**
-   * Ends the loads of revived namespaces, and returns these. Nobody knows what such a load lacks,
-   * so none of them opens.
-   */
+  /** Ends the loads of revived namespaces, and returns these. None opens: it may lack keys. */
   async settle() {
     const settled: { shard: ShardId; name: string; keys: number }[] = [];
     // The map may have gone back to before a namespace was opened.
@@ -315,10 +314,14 @@ export class NamespaceWork {
     const status = isOpen ? await this.#loader.status(id, this.#context) : null;
     const remedy = `delete it with \`flotilla namespace delete ${name}\``;
     if (status?.isLoading === true && hasData(status) && !restarts) {
-      throw refusal(`the namespace ${name} is being loaded. If that was interrupted, ${remedy}`);
+      throw clusterRefuses(
+        `the namespace ${name} is being loaded. If that was interrupted, ${remedy}`,
+      );
     }
     if (status?.isLoading === false && isUsed(status)) {
-      throw refusal(`the namespace ${name} has been written to: choose another name, or ${remedy}`);
+      throw clusterRefuses(
+        `the namespace ${name} has been written to: choose another name, or ${remedy}`,
+      );
     }
   }
 
@@ -354,7 +357,9 @@ export class NamespaceWork {
     // After the end of the load, which a repeated request finds, clients change the keys. But a
     // recovery may have ended the load early.
     if ((status.isLoading || this.#loader.wasRevived(shard)) && status.keys !== keys) {
-      throw refusal(`the namespace ${name} has received ${status.keys} keys instead of ${keys}`);
+      throw clusterRefuses(
+        `the namespace ${name} has received ${status.keys} keys instead of ${keys}`,
+      );
     }
   }
 
@@ -365,7 +370,7 @@ export class NamespaceWork {
   ): Promise<void> {
     const reason = await this.#send(shard, step);
     if (reason !== null) {
-      throw refusal(`the namespace ${name} ${explain(reason, step, name)}`);
+      throw clusterRefuses(`the namespace ${name} ${explain(reason, step, name)}`);
     }
   }
 
@@ -417,8 +422,4 @@ function hasData({ keys, leases }: NamespaceStatus): boolean {
 /** Returns whether a namespace has ever had a change. */
 export function isUsed(status: NamespaceStatus): boolean {
   return status.revision > 1 || hasData(status);
-}
-
-function refusal(detail: string): ServiceError {
-  return new ServiceError("cluster_refuses", detail);
 }

@@ -7,7 +7,7 @@ import {
   isShut,
 } from "../../../storage/commands/closure.ts";
 import type { KnownPromotion } from "../../../storage/commands/promotion-notes.ts";
-import { ServiceError } from "../../base/api/errors.ts";
+import { clusterRefuses } from "../../base/api/errors.ts";
 import type { ClosureRequest, RestoreRequest } from "../../base/api/restores.ts";
 
 /** Returns the record after a request of `flotilla switchover`, or `now` if nothing changes. */
@@ -22,7 +22,7 @@ export function closureAfter(
   }
   // The command of release 0.5.0 would report that the standby has every change.
   if (isAfterPromotion(now)) {
-    throw refusal(
+    throw clusterRefuses(
       "`flotilla promote` has replaced this cluster, and its successor may lack its last writes; see `flotilla status`",
     );
   }
@@ -30,7 +30,7 @@ export function closureAfter(
     return { ...next, phase: "closing", standbyId, final: null };
   }
   if (now === null || now.standbyId !== standbyId) {
-    throw refusal("this cluster has not been closed for that standby");
+    throw clusterRefuses("this cluster has not been closed for that standby");
   }
   if (action === "close" && now.number <= era && now.phase !== "switched") {
     // The recovery may have lost an undo, and with it the writes that follow the final segment.
@@ -45,7 +45,9 @@ export function closureAfter(
     return now;
   }
   if (now.number !== number || !from.includes(now.phase) || (to === "switched" && !now.final)) {
-    throw refusal("another `flotilla switchover` has gone on meanwhile; see `flotilla status`");
+    throw clusterRefuses(
+      "another `flotilla switchover` has gone on meanwhile; see `flotilla status`",
+    );
   }
   return { ...now, step: next.step, phase: to };
 }
@@ -102,18 +104,14 @@ export function followsSuccessor(
   const promotion = promotions.findLast(({ successorId }) => successorId === now.standbyId);
   const revision = now.final?.revision ?? (promotion?.revision ?? 0) + recoveryJump;
   if (begin.clusterId !== now.standbyId || begin.revision <= revision) {
-    throw refusal(
+    throw clusterRefuses(
       `this cluster can follow only the cluster ${now.standbyId}, from its promotion on; nothing was changed`,
     );
   }
   if (now.final === null && isAfterPromotion !== true) {
-    throw refusal(
+    throw clusterRefuses(
       "this cluster may have writes that its successor lacks; nothing was changed. Save them with `flotilla export`, and then add --after-promotion to give them up",
     );
   }
   return true;
-}
-
-function refusal(detail: string): ServiceError {
-  return new ServiceError("cluster_refuses", detail);
 }

@@ -13,7 +13,7 @@ import {
   type RestoreMark,
   type StandbyProgress,
 } from "../../../storage/commands/restore-commands.ts";
-import { ServiceError } from "../../base/api/errors.ts";
+import { clusterRefuses } from "../../base/api/errors.ts";
 import {
   lackOfUsersText,
   placeOf,
@@ -37,7 +37,7 @@ export function standbyMark(
   if (now === null || (before === null && place === null)) {
     const detail =
       "this cluster is no standby; `flotilla restore TARGET --follow` makes an empty cluster one";
-    throw new ServiceError("cluster_refuses", detail);
+    throw clusterRefuses(detail);
   }
   const isNew = now.run !== run;
   const mayReplace = previousRun === null ? place === null : previousRun === (now.run || noRun);
@@ -83,20 +83,20 @@ export function abandoned(
   found: RestoreMark | null,
 ): Omit<RestoreMark, "step"> {
   if (now === null || now.phase === "done") {
-    throw new ServiceError("cluster_refuses", "no restore is in progress; nothing was changed");
+    throw clusterRefuses("no restore is in progress; nothing was changed");
   }
   if (now.phase === "opening" && now.run === "") {
-    throw new ServiceError("cluster_refuses", lackOfUsersText(now));
+    throw clusterRefuses(lackOfUsersText(now));
   }
   if (now.phase === "opening") {
     const detail = `all keys of the backup ${now.backupId} have arrived, and clients may have seen them: run \`flotilla restore\` again to complete it`;
-    throw new ServiceError("cluster_refuses", detail);
+    throw clusterRefuses(detail);
   }
   if (now.phase !== "checking" && now.phase !== "loading") {
     return now;
   }
   if (now.step !== found?.step) {
-    throw new ServiceError("cluster_refuses", "the restore is still running; stop it first");
+    throw clusterRefuses("the restore is still running; stop it first");
   }
   // Keys are deleted only after `checking` has proved that none of them is a client's.
   const phase = now.phase === "loading" ? "discarding" : "withdrawing";
@@ -116,8 +116,7 @@ export function attemptAfter(
     return now;
   }
   if (!isOwn && now?.step !== found?.step) {
-    const detail = "another restore is running; see `flotilla status`";
-    throw new ServiceError("cluster_refuses", detail);
+    throw clusterRefuses("another restore is running; see `flotilla status`");
   }
   // The other attempt may have begun to load while this request waited for its silence.
   refuseOtherRecords(now, summary.backupId);
@@ -158,7 +157,7 @@ export function ownOf(now: RestoreMark | null, own: RestoreMark): RestoreMark {
 export function refuseOtherRecords(mark: RestoreMark | null, backupId: string): void {
   if (mark?.phase === "discarding") {
     const detail = `the restore of the backup ${mark.backupId} is half abandoned: run \`flotilla restore --abandon\` first`;
-    throw new ServiceError("cluster_refuses", detail);
+    throw clusterRefuses(detail);
   }
   const isForgotten = mark?.phase === "opening" && mark.backupId === unknownBackupId;
   if (
@@ -167,6 +166,6 @@ export function refuseOtherRecords(mark: RestoreMark | null, backupId: string): 
     !(isForgotten && backupId !== standbyBackupId)
   ) {
     const detail = `the cluster has a part of another backup, ${mark.backupId}: run \`flotilla restore\` with that backup, or delete that part with \`flotilla restore --abandon\``;
-    throw new ServiceError("cluster_refuses", detail);
+    throw clusterRefuses(detail);
   }
 }

@@ -22,7 +22,7 @@ import {
   type User,
 } from "../../../storage/access/access.ts";
 import type { RestoredAccess } from "../../../storage/commands/restore-commands.ts";
-import { ServiceError } from "../../base/api/errors.ts";
+import { clusterRefuses, ServiceError } from "../../base/api/errors.ts";
 import type { Principal } from "../../base/api/principal.ts";
 import { restoreNames, type RestoreRequest } from "../../base/api/restores.ts";
 import { requireFeature } from "../../data/keyspace/shard-rules.ts";
@@ -74,7 +74,7 @@ export function summaryOf(
   }
   if (begin.featureLevel > newestFeatureLevel) {
     const detail = `the backup is of a newer release, with the feature level ${begin.featureLevel}; upgrade this cluster first`;
-    throw new ServiceError("cluster_refuses", detail);
+    throw clusterRefuses(detail);
   }
   const [now, then] = [revisionOfClock(atMs, level), revisionOfClock(begin.takenAtMs, level)];
   // The age keeps two restores apart if the backup is ahead of the clock.
@@ -117,17 +117,16 @@ export function accessOf(
   const after = withRestored(present, { isOn, roles, users });
   if (after.users.size > accessLimits.users || after.roles.size > accessLimits.roles) {
     const limit = `${accessLimits.users} users or ${accessLimits.roles} roles`;
-    throw new ServiceError("cluster_refuses", `the cluster would have more than ${limit}`);
+    throw clusterRefuses(`the cluster would have more than ${limit}`);
   }
   if ([...after.users.values()].flatMap(({ logins = [] }) => logins).length > accessLimits.logins) {
     const limit = `${accessLimits.logins} login rules`;
-    throw new ServiceError("cluster_refuses", `the cluster would have more than ${limit}`);
+    throw clusterRefuses(`the cluster would have more than ${limit}`);
   }
   // The token of the first administrator works as long as no other administrator has a token.
   if (after.isOn && !hasAdministrator(after, atMs) && by.kind !== "bootstrap") {
     const old = keepsTokens ? "" : ", or --keep-tokens to make the tokens in the backup valid";
-    throw new ServiceError(
-      "cluster_refuses",
+    throw clusterRefuses(
       `the backup turns access control on, and no administrator would have a valid token: add --recover-administrator to get a new one${old}`,
     );
   }

@@ -13,7 +13,7 @@ import {
 } from "../../../storage/commands/restore-commands.ts";
 import { latin1Of } from "../../../storage/disk/key-ranges.ts";
 import { hasContent } from "../../../storage/machine/restore/shard-restore.ts";
-import { ServiceError } from "../../base/api/errors.ts";
+import { clusterRefuses, type ServiceError } from "../../base/api/errors.ts";
 import { nodeItself } from "../../base/api/principal.ts";
 import type { ContentsPage, ContentsRequest, RestoreCounts } from "../../base/api/restores.ts";
 import { holdFreely, type RequestContext } from "../../base/api/service.ts";
@@ -23,12 +23,6 @@ import { Semaphore } from "../../base/runtime/semaphore.ts";
 import type { RestoreBatch, RestoreBatches } from "./batches.ts";
 import { chunksOf, type LargeValue } from "../../../storage/commands/large-manifest.ts";
 import { chunkKeyOf } from "../../../storage/commands/large-commands.ts";
-
-/** The part of the router that a restore uses. */
-export type RestoreRouter = Pick<
-  Router,
-  "table" | "execute" | "query" | "executeShard" | "queryShard"
->;
 
 /** The stage of a data shard, and the id of its last arc move. */
 export type ShardProgress = RestoreProgress & {
@@ -54,7 +48,7 @@ const noName = new Uint8Array(0);
 
 /** Sends the commands and queries of one restore request to the data shards. */
 export class ShardWork {
-  readonly #router: RestoreRouter;
+  readonly #router: Router;
   readonly #context: RequestContext;
   readonly #writes: WriteTracker;
   readonly #chosen: readonly ShardId[] | null;
@@ -64,7 +58,7 @@ export class ShardWork {
    *
    * @param shards the shards to work on, if not all that have keys
    */
-  constructor(router: RestoreRouter, context: WritingContext, shards?: readonly ShardId[]) {
+  constructor(router: Router, context: WritingContext, shards?: readonly ShardId[]) {
     this.#chosen = shards ?? null;
     this.#router = router;
     this.#writes = context.writes ?? new WriteTracker();
@@ -342,7 +336,7 @@ export class ShardWork {
     return expected(await this.#resultOf(answer), type);
   }
 
-  #resultOf(answer: ReturnType<RestoreRouter["executeShard"]>): Promise<CommandResult> {
+  #resultOf(answer: ReturnType<Router["executeShard"]>): Promise<CommandResult> {
     // A load that ends with `upload_lost` has stored the keys before that value.
     return this.#writes.of(
       answer.then(({ value }) => value.result),
@@ -375,7 +369,7 @@ function expected<Type extends CommandResult["type"]>(result: CommandResult, typ
   if (result.type === "upload_lost") {
     const detail =
       "the upload of a large value is not open, for example because the restore was paused or its key has changed; run `flotilla restore` again";
-    throw new ServiceError("cluster_refuses", detail);
+    throw clusterRefuses(detail);
   }
   if (result.type !== type) {
     throw superseded();
@@ -385,8 +379,7 @@ function expected<Type extends CommandResult["type"]>(result: CommandResult, typ
 
 /** Returns the error for a request of an attempt that is not the current one. */
 export function superseded(): ServiceError {
-  return new ServiceError(
-    "cluster_refuses",
+  return clusterRefuses(
     "this restore is not in progress: it has not begun or has ended, or another one has taken over; see `flotilla status`",
   );
 }

@@ -1,4 +1,4 @@
-import { ServiceError } from "../../base/api/errors.ts";
+import { clusterRefuses } from "../../base/api/errors.ts";
 import { largeLimits } from "../../data/large/large-limits.ts";
 import type { RestoreBatches } from "./batches.ts";
 
@@ -50,7 +50,7 @@ export class UploadFence {
     if (!ids.every((id) => this.#opened.has(id))) {
       const detail =
         "a recovery may have lost parts of a large value; run `flotilla restore` again, through one node or in two minutes";
-      throw new ServiceError("cluster_refuses", detail);
+      throw clusterRefuses(detail);
     }
   }
 }

@@ -18,7 +18,7 @@ import {
   type RestoredAccess,
   type RestoreMark,
 } from "../../../storage/commands/restore-commands.ts";
-import { ServiceError } from "../../base/api/errors.ts";
+import { clusterRefuses, type ServiceError } from "../../base/api/errors.ts";
 import type { RestoreBegun, RestoreCounts, RestoreRequest } from "../../base/api/restores.ts";
 import type { WritingContext } from "../../base/api/writes.ts";
 import { requireFeature } from "../../data/keyspace/shard-rules.ts";
@@ -75,12 +75,12 @@ export class WholeRestore {
     ) {
       const detail =
         "this cluster has been promoted, and serves clients; nothing was changed. Stop the service that runs the follower. To make an empty cluster a standby again, add --after-promotion";
-      throw new ServiceError("cluster_refuses", detail);
+      throw clusterRefuses(detail);
     }
     const reconfiguration = meta.reconfigurations.filter(isActive).find(isRingChange);
     if (reconfiguration !== undefined && !isRestoring(found)) {
       const detail = `job ${reconfiguration.id} is changing the shards; nothing was changed. Wait for it, or cancel it`;
-      throw new ServiceError("cluster_refuses", detail);
+      throw clusterRefuses(detail);
     }
     // Check before closing, so that a restore into the wrong cluster does not disturb its clients.
     if (!isRestoring(found) && !keepsKeys) {
@@ -249,7 +249,7 @@ export class WholeRestore {
     const keys = await work.stage(loading, "loading");
     if (conditions.keys !== null && keys !== conditions.keys) {
       const detail = `the cluster has ${keys} of the backup's ${conditions.keys} keys; run \`flotilla restore\` again`;
-      throw new ServiceError("cluster_refuses", detail);
+      throw clusterRefuses(detail);
     }
     await this.#namespaces(context).checkAll(request.outline);
     const stamp = this.#stampOfLocks(loading);
@@ -301,7 +301,7 @@ export class WholeRestore {
     }
     if (losses.length > 0) {
       const detail = `the cluster is open, but a recovery has lost ${losses.join("; and ")}`;
-      throw new ServiceError("cluster_refuses", detail);
+      throw clusterRefuses(detail);
     }
   }
 }
@@ -310,14 +310,13 @@ function refuseLateMinimum(mark: RestoreMark | null, { minRevision = 0 }: Restor
   if (mark?.phase === "opening" && minRevision > mark.revision) {
     const detail =
       "the shards have begun to open, so it is too late for a higher --min-revision: run the command without it";
-    throw new ServiceError("cluster_refuses", detail);
+    throw clusterRefuses(detail);
   }
 }
 
 function notEmpty(isSameBackup: boolean): ServiceError {
   const why = isSameBackup ? "this backup was already restored completely, so " : "";
-  return new ServiceError(
-    "cluster_refuses",
+  return clusterRefuses(
     `${why}the cluster has keys or locks; nothing was changed. Restore into a new cluster, or bring keys back into this one with \`flotilla restore --prefix\``,
   );
 }

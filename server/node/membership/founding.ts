@@ -12,8 +12,7 @@ import type { NodeId } from "../../../cluster/types.ts";
 import type { Config } from "../../base/config/config.ts";
 import type { NodeHome } from "../replicas/node-options.ts";
 
-/** The dependencies of a founding. */
-export interface FoundingOptions {
+interface FoundingOptions {
   readonly config: Pick<Config, "shards" | "replicationFactor" | "awaitRestore">;
   readonly home: Pick<NodeHome, "identity" | "remember">;
   /** Ids of all founding nodes. */
@@ -43,10 +42,7 @@ export class Founding {
     this.#options = options;
   }
 
-  /**
-   * Allows this node to accept proposals. Must be called only if the directory belongs to no
-   * cluster.
-   */
+  /** Allows this node to accept proposals. Its directory must belong to no cluster. */
   open(): void {
     this.#isOpen = true;
   }
@@ -159,10 +155,7 @@ export class Founding {
       : `the proposal names an earlier data directory of ${own.nodeId}`;
   }
 
-  /**
-   * Returns whether the map contains exactly the instances in `hellos` and has this node's
-   * settings.
-   */
+  /** Returns whether the map has exactly the instances in `hellos`, and this node's settings. */
   #fits(map: ClusterMap | null, hellos: readonly Hello[]): boolean {
     const { config } = this.#options;
     return (

@@ -7,22 +7,17 @@ import { NodeId } from "../../../cluster/types.ts";
 import type { CensusTaker } from "../../control/recovery/census/census.ts";
 import { lastCopyObjection } from "../../control/recovery/census/last-copy.ts";
 import { LastingFailures } from "../../base/runtime/lasting-failures.ts";
-import type { Log } from "../../base/runtime/log.ts";
+import type { NodeEnv } from "../../routing/node-core.ts";
 import { levelObjection, readerObjection, roleObjection } from "./level-check.ts";
 import type { MetaShard } from "../../routing/meta-shard.ts";
 
-/** The dependencies of `JoinRequests`. */
-export interface JoinRequestsOptions {
+interface JoinRequestsOptions extends Pick<NodeEnv, "log" | "clock"> {
   readonly meta: Pick<MetaShard, "propose">;
-  readonly log: Log;
   readonly map: () => ClusterMap | null;
   readonly reconfigurations: () => readonly Reconfiguration[];
   readonly taker: CensusTaker;
-  /**
-   * Returns whether this node is connected to the instance that the cluster map records for a node.
-   */
+  /** Returns whether this node is connected to the instance that the map records for a node. */
   readonly isConnected: (id: NodeId) => boolean;
-  readonly clock: () => number;
   /** Called when the cluster map records a new instance. `isNewNode`: its node id is new, too. */
   readonly onArrival: (id: NodeId, isNewNode: boolean) => void;
 }

@@ -7,7 +7,7 @@ import type {
 } from "../../../cluster/multiraft/interfaces/transport.ts";
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
 import type { NodeId } from "../../../cluster/types.ts";
-import type { Log } from "../../base/runtime/log.ts";
+import type { NodeEnv } from "../../routing/node-core.ts";
 import { type Founding, mapOf } from "./founding.ts";
 import { readerObjection } from "./level-check.ts";
 import { MembershipRefusal } from "./refusal.ts";
@@ -27,7 +27,7 @@ export type ClusterEntry =
     };
 
 /** The dependencies of a node with a new data directory. */
-export interface JoinerOptions {
+export interface JoinerOptions extends Pick<NodeEnv, "log" | "clock"> {
   readonly founding: Founding;
   readonly own: () => Hello;
   /** Peer addresses of the other nodes in `--initial-cluster`. */
@@ -37,8 +37,6 @@ export interface JoinerOptions {
   /** The instance in `--abandon-instance`, or null. */
   readonly abandons: string | null;
   readonly ask: (address: string, request: HelloRequest) => Promise<HelloResponse>;
-  readonly log: Log;
-  readonly clock: () => number;
   /** Waits until it is time to ask the other nodes again. */
   readonly pause: () => Promise<void>;
   readonly isStopped: () => boolean;
@@ -78,10 +76,7 @@ const noAdmission =
 export class Joiner {
   readonly #options: JoinerOptions;
   readonly #startedMs: number;
-  /**
-   * The recorded instance that this node asks to replace. Null until this node has learned of such
-   * an instance.
-   */
+  /** The recorded instance that this node asks to replace, once it has learned of one. */
   #replaces: string | null = null;
   #obstacle: { readonly text: string; readonly sinceMs: number } | null = null;
   /**

@@ -3,10 +3,7 @@ import type { Hello } from "../../../cluster/multiraft/interfaces/transport.ts";
 import type { NodeRecord } from "../../../cluster/sharding/cluster-map.ts";
 import { roleOf } from "../../../cluster/sharding/readers.ts";
 
-/**
- * Returns null if a node can take part in a cluster of this feature level. Otherwise returns the
- * reason and the remedy.
- */
+/** Returns why a node cannot take part in a cluster of this feature level, or null. */
 export function levelObjection(node: Hello, clusterLevel: FeatureLevel): string | null {
   const { nodeId, featureLevel } = node;
   return featureLevel >= clusterLevel

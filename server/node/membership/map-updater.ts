@@ -15,14 +15,11 @@ import { firstProcessOf, onMachine } from "../../../cluster/sharding/machines.ts
 import { metaShard, type NodeId } from "../../../cluster/types.ts";
 import type { MapCommand } from "../../../storage/commands/meta-commands.ts";
 import { LastingFailures } from "../../base/runtime/lasting-failures.ts";
-import type { Log } from "../../base/runtime/log.ts";
+import type { NodeEnv } from "../../routing/node-core.ts";
 import type { MetaShard } from "../../routing/meta-shard.ts";
 
-/** The dependencies of `MapUpdater`. */
-export interface MapUpdaterOptions {
+interface MapUpdaterOptions extends Pick<NodeEnv, "log" | "clock"> {
   readonly meta: Pick<MetaShard, "propose">;
-  readonly log: Log;
-  readonly clock: () => number;
   readonly map: () => ClusterMap | null;
   /** Returns the correct entry for this node in the cluster map. */
   readonly own: () => Omit<NodeRecord, "state" | "role">;

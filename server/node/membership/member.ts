@@ -331,10 +331,7 @@ export class Member {
     }
   }
 
-  /**
-   * Returns the first cluster map as this node has accepted it for the founding, or null after the
-   * founding.
-   */
+  /** Returns the first cluster map that this node has accepted, or null after the founding. */
   #firstMap(): ClusterMap | null {
     const { accepted } = this.#firstStart.founding;
     return accepted && mapOf(accepted);

@@ -1,39 +1,29 @@
-import type {
-  Hello,
-  HelloRequest,
-  HelloResponse,
-} from "../../../cluster/multiraft/interfaces/transport.ts";
+import type { Hello, HelloResponse } from "../../../cluster/multiraft/interfaces/transport.ts";
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
 import type { NodeId } from "../../../cluster/types.ts";
 import { StoreFailure } from "../../../storage/disk/failure.ts";
 import type { Split } from "../../control/recovery/split.ts";
-import type { Log } from "../../base/runtime/log.ts";
 import { pause, type Timers } from "../../base/runtime/timers.ts";
 import type { AddressBook } from "../replicas/address-book.ts";
+import type { JoinerOptions } from "./joiner.ts";
 import type { OldCopyResolver } from "./old-copy-resolver.ts";
 import type { OldCopy } from "./old-copy.ts";
 import { MembershipRefusal } from "./refusal.ts";
 import { copyText, furtherIds, isCopyOf, reasonToStop } from "./reasons-to-stop.ts";
 
-/** The dependencies of `MembershipChecker`. */
-export interface MembershipCheckerOptions {
+interface MembershipCheckerOptions extends Pick<
+  JoinerOptions,
+  "others" | "joins" | "ask" | "log" | "clock" | "isStopped"
+> {
   readonly hello: (to?: NodeId) => Hello;
   readonly map: () => ClusterMap | null;
-  /** Peer addresses of the other nodes in `--initial-cluster`. */
-  readonly others: ReadonlyMap<NodeId, string>;
-  /** Peer addresses in `--join`. */
-  readonly joins: readonly string[];
   readonly addresses: AddressBook;
   readonly split: Split;
   readonly oldCopy: OldCopy;
   readonly resolver: OldCopyResolver;
   readonly isConnected: (id: NodeId) => boolean;
   readonly metaLeader: () => NodeId | null;
-  readonly ask: (address: string, request: HelloRequest) => Promise<HelloResponse>;
-  readonly log: Log;
-  readonly clock: () => number;
   readonly timers: Timers;
-  readonly isStopped: () => boolean;
   /** Called when the node must stop. */
   readonly onRefusal: (refusal: Error) => void;
 }
@@ -113,10 +103,8 @@ export class MembershipChecker {
   /** Checks again if the last check is older than `intervalMs`. Call this periodically. */
   check(): void {
     const { clock, onRefusal, oldCopy } = this.#options;
-    if (
-      this.#isBusy ||
-      clock() - this.#lastMs < (oldCopy.isWaiting ? oldCopyIntervalMs : intervalMs)
-    ) {
+    const pauseMs = oldCopy.isWaiting ? oldCopyIntervalMs : intervalMs;
+    if (this.#isBusy || clock() - this.#lastMs < pauseMs) {
       return;
     }
     this.#isBusy = true;
@@ -141,19 +129,17 @@ export class MembershipChecker {
     const { hello, map, others, joins, addresses, split, isConnected, ask, clock } = this.#options;
     const { oldCopy, resolver } = this.#options;
     const own = hello();
-    const peerAddresses = [
+    const peers = [
       ...others,
       ...oldCopy.peerAddresses,
       ...(map()?.nodes ?? []).map(({ id, peerAddress }) => [id, peerAddress] as const),
     ].filter(([id]) => id !== own.nodeId);
-    const missing = peerAddresses.filter(([id]) => !isConnected(id));
+    const missing = peers.filter(([id]) => !isConnected(id));
     const further = furtherIds(own, map());
-    const isAlone = peerAddresses.every(([id]) => further.includes(id) || !isConnected(id));
+    const isAlone = peers.every(([id]) => further.includes(id) || !isConnected(id));
     const lacksMetaLeader = missing.length > 0 && !this.#reachesMetaLeader(own);
     const seeds = isAlone || lacksMetaLeader ? joins : [];
-    const hints = lacksMetaLeader
-      ? this.#askOne(peerAddresses.filter(([id]) => isConnected(id)))
-      : [];
+    const hints = lacksMetaLeader ? this.#askOne(peers.filter(([id]) => isConnected(id))) : [];
     const targets = new Set([...missing.map(([, address]) => address), ...seeds]);
     const request = { hello: own, proposal: null, replaces: null, joins: null };
     let hasFoundCopy = false;
@@ -177,7 +163,7 @@ export class MembershipChecker {
     if (responses.some((response) => response !== null && split.bansThisNode(response))) {
       // A connected peer may know that this side has gone on working.
       const rest = new Set(
-        peerAddresses.map(([, address]) => address).filter((each) => !targets.has(each)),
+        peers.map(([, address]) => address).filter((each) => !targets.has(each)),
       );
       const answers = [...rest].map((address) => ask(address, request).catch(() => null));
       responses.push(...(await Promise.all(answers)));
@@ -202,11 +188,9 @@ export class MembershipChecker {
   }
 
   /** Asks the next of the connected peers, which may know where the missing ones have moved. */
-  async #askOne(
-    peerAddresses: readonly (readonly [NodeId, string])[],
-  ): Promise<readonly HelloResponse[]> {
+  async #askOne(peers: readonly (readonly [NodeId, string])[]): Promise<readonly HelloResponse[]> {
     const { hello, ask } = this.#options;
-    const [id, address] = peerAddresses[this.#rotation++ % peerAddresses.length] ?? [];
+    const [id, address] = peers[this.#rotation++ % peers.length] ?? [];
     if (address === undefined) {
       return [];
     }

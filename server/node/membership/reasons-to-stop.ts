@@ -78,10 +78,7 @@ export function isCopyOf(own: Hello, { record }: HelloResponse): boolean {
   return record !== null && record.instanceId === own.instanceId && record.isReachable;
 }
 
-/**
- * Returns the message of a node that stops because another process uses a copy of its data
- * directory.
- */
+/** Returns the message of a node that stops because another process uses a copy of its data. */
 export function copyText({ nodeId, clusterId }: Hello): string {
   return (
     `another process runs as ${nodeId} of cluster ${clusterId} with a copy of this data directory: ` +

@@ -58,16 +58,12 @@ export async function findAncestry(
     }
     isUnknown ||= isNeeded;
   });
-  const isAt = (reservation: SegmentReservation | null, end: ChainEnd): boolean =>
-    reservation !== null &&
-    comparePositions(reservation, end) === 0 &&
-    reservation.stamp === reservationOf(end).stamp;
+  const isAt = (it: SegmentReservation | null, end: ChainEnd): boolean =>
+    it !== null && comparePositions(it, end) === 0 && it.stamp === reservationOf(end).stamp;
   let ancestor =
     pending
       .toSorted(comparePositions)
-      .findLast(
-        (reservation) => found.has(reservation) || ends.some((end) => isAt(reservation, end)),
-      ) ?? stored;
+      .findLast((it) => found.has(it) || ends.some((end) => isAt(it, end))) ?? stored;
   const newest = ends.at(-1);
   // A segment without a lineage has no stamp. Only its revision can show that it is foreign.
   if (!ancestor?.stamp && newest !== undefined && newest.manifest.lineage === undefined) {

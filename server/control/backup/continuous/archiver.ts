@@ -89,10 +89,8 @@ export class Archiver implements ContinuousBackup {
       if (request.includes(requestFlags.appoint)) {
         this.#deputy.accept(from);
       }
-      if (
-        request.includes(requestFlags.expedite) &&
-        (this.#writer !== null || core.meta.isLedHere())
-      ) {
+      const mayWrite = this.#writer !== null || core.meta.isLedHere();
+      if (request.includes(requestFlags.expedite) && mayWrite) {
         this.expedite();
       }
       return this.#report(request.includes(requestFlags.contact));
@@ -185,14 +183,10 @@ export class Archiver implements ContinuousBackup {
     }
   }
 
-  get #isReplaced(): boolean {
-    return isReplaced(this.#core.meta);
-  }
-
   #tickContact(): void {
     const isStarting = this.#contact.hold !== null && this.#core.meta.map === null;
     // The gates of a cluster that has just been replaced may not be closed yet.
-    const isOn = this.#isOn || isStarting || this.#isReplaced;
+    const isOn = this.#isOn || isStarting || isReplaced(this.#core.meta);
     if (isOn) {
       this.#contact.tick();
     }
@@ -217,10 +211,7 @@ export class Archiver implements ContinuousBackup {
     this.#dueMs = -Infinity;
   }
 
-  /**
-   * Asks the other nodes when the target was last reached. A node that has just started cannot
-   * know.
-   */
+  /** Asks when the other nodes last reached the target, which a restarted node cannot know. */
   async #askOthers(): Promise<void> {
     const { env, meta, peers, replicas } = this.#core;
     const askedMs = env.clock();
@@ -276,7 +267,7 @@ export class Archiver implements ContinuousBackup {
       (this.#own === null || this.#options.storeOf !== null) &&
       hasFeature(meta.map?.featureLevel ?? 0, "feed") &&
       !isRestoring(meta.restore) &&
-      !this.#isReplaced
+      !isReplaced(this.#core.meta)
     );
   }
 
@@ -323,7 +314,7 @@ export class Archiver implements ContinuousBackup {
       const checker = isRestoring(this.#core.meta.restore) ? null : this.#checker;
       try {
         await checker?.beforeRound();
-        if (this.#isReplaced) {
+        if (isReplaced(this.#core.meta)) {
           // Further signs of life would make this history a rival of its successor's.
           this.#obstacle = "a promotion has closed this cluster";
           return;

@@ -212,11 +212,8 @@ export class ChainWriter {
       return false;
     }
     const observed = await observeCluster(this.#core, this.#feeds, work.signal);
-    if (
-      gapAfter(last, observed) !== null ||
-      !isUnchanged(last, observed) ||
-      isSetBack(last, observed)
-    ) {
+    const isIdle = gapAfter(last, observed) === null && isUnchanged(last, observed);
+    if (!isIdle || isSetBack(last, observed)) {
       return false;
     }
     await this.#storeSignOfLife(last, observed, work);

@@ -87,9 +87,7 @@ export function stateOf(
   } satisfies Partial<SegmentRecord>;
 }
 
-/**
- * Returns the number of deleted namespaces, also of those that existed only between two segments.
- */
+/** Counts the deleted namespaces, also those that existed only between two segments. */
 export function deletedNamespaces(map: ClusterMap): number {
   const created = (map.lastNamespaceId ?? firstNamespaceShard - 1) - firstNamespaceShard + 1;
   return created - namespacesOf(map).length;

@@ -16,7 +16,7 @@ import { type Closure, isShut } from "../../../../storage/commands/closure.ts";
 import type { Absence, KnownPromotion } from "../../../../storage/commands/promotion-notes.ts";
 
 /** The facts that a source knows about itself when it finds the record of a promotion. */
-export interface SourceHistory {
+interface SourceHistory {
   /** The absence that ends now, or null if the cluster has been running. */
   readonly absence: Absence | null;
   readonly earlierAbsences: readonly Absence[];
@@ -46,9 +46,7 @@ interface Case {
   readonly applies: (evidence: Evidence) => boolean;
 }
 
-/**
- * The first case that applies decides. `away` closes the cluster, and the others leave it as is.
- */
+/** The first case that applies decides. Only `away` closes the cluster. */
 export const promotionCases: readonly Case[] = [
   { name: "already closed for this standby", verdict: "settled", applies: isClosedForStandby },
   { name: "a switchover that it knows", verdict: "settled", applies: isKnownSwitchover },
@@ -147,9 +145,7 @@ function signBefore({ chain, number, fromMs }: Absence): SignOfLife {
   return { chain, number, at_ms: fromMs };
 }
 
-/**
- * Returns whether a sign follows another by more than the one round that may have been in flight.
- */
+/** Returns whether a sign follows another by more than the round that may have been in flight. */
 function isRoundsAfter(sign: SignOfLife | null, before: SignOfLife, intervalMs: number): boolean {
   if (sign === null || comparePositions(sign, before) < 0) {
     return false;

@@ -33,9 +33,7 @@ export class TargetContact {
   #admittedMs = -Infinity;
   #tickMs = -Infinity;
   #suspendedMs = Infinity;
-  /**
-   * The state of the meta shard. Each change of it restarts the time for which clients may wait.
-   */
+  /** Each change of the meta shard's state restarts the time for which clients may wait. */
   #metaState = { name: "", sinceMs: -Infinity };
   #hold: PromiseWithResolvers<void> | null;
 

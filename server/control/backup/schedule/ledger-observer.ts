@@ -1,17 +1,14 @@
+import type { NodeEnv } from "../../../routing/node-core.ts";
 import type { BackupLedger } from "../../../../storage/commands/backup-ledger.ts";
 
 /** The dependencies of `LedgerObserver`. */
-export interface LedgerObserverOptions {
+export interface LedgerObserverOptions extends Pick<NodeEnv, "clock" | "wallClock"> {
   readonly ledger: () => BackupLedger;
   /**
    * Returns whether this node keeps up with a leader of the meta shard. One that is still catching
    * up, as on a new disk, would take old events for new ones.
    */
   readonly hasLeader: () => boolean;
-  /** Returns monotonic milliseconds. */
-  readonly clock: () => number;
-  /** Returns the time of day in milliseconds since 1970. */
-  readonly wallClock: () => number;
 }
 
 /** An event in the ledger. Its node and its time identify it. */

@@ -24,8 +24,7 @@ import { LedgerObserver, type LedgerObserverOptions } from "./ledger-observer.ts
 import { Schedule, type ScheduleOptions } from "./schedule.ts";
 import type { BackupStore } from "./store.ts";
 
-/** The dependencies of `BackupMonitor`. */
-export interface MonitorOptions
+interface MonitorOptions
   extends
     LedgerObserverOptions,
     Pick<

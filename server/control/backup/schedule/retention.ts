@@ -28,8 +28,7 @@ export function numberOf(name: string, clusterId: string): number | null {
   return match?.[1] === clusterId.slice(0, shortIdLength) ? Number(match[2]) : null;
 }
 
-/** The inputs of retention besides the content of the target. */
-export interface Retention {
+interface Retention {
   readonly clusterId: string;
   /** The backup that has just been verified. */
   readonly newest: string;

@@ -16,7 +16,7 @@ import { systemTimers } from "../../../base/runtime/timers.ts";
 import { type BackupStore, type StoredBackup, PartlyStored } from "./store.ts";
 
 /** A store, with the target and the key that continuous backup shares. */
-export type TargetStore = BackupStore & { readonly parent: Target; readonly key: BackupKey | null };
+type TargetStore = BackupStore & { readonly parent: Target; readonly key: BackupKey | null };
 
 /**
  * The wait of a caller for an inventory, the time limit of its work, the pause before the next one,

@@ -1,8 +1,7 @@
 import { messageOf } from "../../../../cluster/errors.ts";
 import type { Work } from "./store.ts";
 
-/** How a task has ended. */
-export type TaskResult<Value> =
+type TaskResult<Value> =
   | { readonly type: "done"; readonly value: Value }
   | { readonly type: "failed"; readonly reason: string };
 

@@ -14,7 +14,7 @@ export interface DecisionPlan {
 }
 
 /** A replica of one of the copies. */
-interface CopiedReplica extends ReplicaReport {
+interface Candidate extends ReplicaReport {
   readonly id: NodeId;
   /** The stamp of the decision that the replica belongs to. */
   readonly stamp: number;
@@ -22,8 +22,8 @@ interface CopiedReplica extends ReplicaReport {
 
 /** The replica whose log the shard continues, and all replicas that stay. */
 interface Choice {
-  readonly best: CopiedReplica | undefined;
-  readonly kept: readonly CopiedReplica[];
+  readonly best: Candidate | undefined;
+  readonly kept: readonly Candidate[];
   readonly isLacking: boolean;
 }
 
@@ -44,7 +44,8 @@ export function planDecision(all: readonly ReportedCopy[]): DecisionPlan {
   const choices = new Map(shards.map((shard) => [shard, choose(shard, copies, map)]));
   // A replica that the map does not name stays or goes with the map on its own node.
   const stays = (id: NodeId, shard: ShardId): boolean =>
-    (choices.get(shard) ?? choices.get(metaShard))?.kept.some((held) => held.id === id) === true;
+    (choices.get(shard) ?? choices.get(metaShard))?.kept.some((replica) => replica.id === id) ===
+    true;
   return {
     members: copies.map(({ id, report }) => ({
       id,
@@ -59,7 +60,9 @@ function choose(shard: ShardId, copies: readonly ReportedCopy[], map: ClusterMap
   const all = replicasOf(shard, copies, newest).toSorted((a, b) => compare(b, a));
   const current = all.filter(({ stamp }) => stamp === newest);
   const planned = { voters: map?.shards.find(({ id }) => id === shard)?.voters ?? [] };
-  const candidates = all.filter((held) => !held.isQuarantined && isVoterOf(held, held.id));
+  const candidates = all.filter(
+    (replica) => !replica.isQuarantined && isVoterOf(replica, replica.id),
+  );
   const [top] = candidates;
   const sure = top?.stamp === newest ? keptWith(top, current) : [];
   if (top !== undefined && isQuorum(top, sure)) {
@@ -70,11 +73,11 @@ function choose(shard: ShardId, copies: readonly ReportedCopy[], map: ClusterMap
     (map?.nodes.some((node) => node.id === id && !isBanned(node)) ?? true);
   const voters = [...planned.voters, ...(top?.voters ?? []), ...(top?.votersOutgoing ?? [])];
   // If all voters have answered, the copies belong to several histories. One with a majority wins.
-  const mayWin = (held: CopiedReplica): boolean => {
-    const kept = keptWith(held, all);
-    const isRival = top !== undefined && lacks(top.outline, held.committed);
-    const isBacked = isRival && (held.stamp === newest || isQuorum(planned, kept));
-    return (held === top || isBacked) && isQuorum(held, kept);
+  const mayWin = (replica: Candidate): boolean => {
+    const kept = keptWith(replica, all);
+    const isRival = top !== undefined && lacks(top.outline, replica.committed);
+    const isBacked = isRival && (replica.stamp === newest || isQuorum(planned, kept));
+    return (replica === top || isBacked) && isQuorum(replica, kept);
   };
   const best = candidates.find(mayWin) ?? top;
   const kept = best === undefined ? current : keptWith(best, all);
@@ -86,7 +89,7 @@ function replicasOf(
   shard: ShardId,
   copies: readonly ReportedCopy[],
   newest: number,
-): readonly CopiedReplica[] {
+): readonly Candidate[] {
   const decision = copies.map(({ report }) => report.decision).find((it) => it?.stamp === newest);
   return copies.flatMap(({ id, stamp, report: { replicas, stillSince } }) => {
     const isKept = decision?.members.some((it) => it.id === id && !it.emptied.includes(shard));
@@ -101,26 +104,28 @@ function replicasOf(
  * Returns the replicas that can stay beside `best`. None may contradict it or win an election
  * against it. Those that are behind must be too few to elect a leader by themselves.
  */
-function keptWith(best: CopiedReplica, all: readonly CopiedReplica[]): readonly CopiedReplica[] {
-  let kept = all.filter((held) =>
-    held.isQuarantined
-      ? eraOf(held.term) <= eraOf(best.term)
-      : eraOf(held.term) === eraOf(best.term) &&
-        held.stamp <= best.stamp &&
-        compareLogs(held, best) <= 0 &&
-        !lacks(best.outline, held.committed),
+function keptWith(best: Candidate, all: readonly Candidate[]): readonly Candidate[] {
+  let kept = all.filter((replica) =>
+    replica.isQuarantined
+      ? eraOf(replica.term) <= eraOf(best.term)
+      : eraOf(replica.term) === eraOf(best.term) &&
+        replica.stamp <= best.stamp &&
+        compareLogs(replica, best) <= 0 &&
+        !lacks(best.outline, replica.committed),
   );
-  const isBehind = ({ isQuarantined, outline, term }: CopiedReplica): boolean =>
+  const isBehind = ({ isQuarantined, outline, term }: Candidate): boolean =>
     !isQuarantined &&
     (term < best.outline.last.term || kept.some(({ committed }) => lacks(outline, committed)));
   for (;;) {
     const behind = kept.filter(isBehind);
-    const rival = behind.find((held) => isVoterOf(held, held.id) && isQuorum(held, behind));
+    const rival = behind.find(
+      (replica) => isVoterOf(replica, replica.id) && isQuorum(replica, behind),
+    );
     if (rival === undefined) {
       return kept;
     }
     const weakest = behind.findLast(({ id }) => isVoterOf(rival, id));
-    kept = kept.filter((held) => held !== weakest);
+    kept = kept.filter((replica) => replica !== weakest);
   }
 }
 
@@ -132,20 +137,21 @@ function isVoterOf({ voters, votersOutgoing = [] }: Voters, id: NodeId): boolean
 
 function isQuorum(
   { voters, votersOutgoing = [] }: Voters,
-  replicas: readonly CopiedReplica[],
+  replicas: readonly Candidate[],
 ): boolean {
   const isMajorityOf = (ids: readonly NodeId[]): boolean =>
-    2 * replicas.filter((held) => !held.isQuarantined && ids.includes(held.id)).length > ids.length;
+    2 * replicas.filter((replica) => !replica.isQuarantined && ids.includes(replica.id)).length >
+    ids.length;
   return isMajorityOf(voters) && (votersOutgoing.length === 0 || isMajorityOf(votersOutgoing));
 }
 
-function compare(a: CopiedReplica, b: CopiedReplica): number {
+function compare(a: Candidate, b: Candidate): number {
   return a.stamp - b.stamp || compareLogs(a, b) || a.committed.index - b.committed.index;
 }
 
 function compareLogs(
-  { outline: { last: a } }: CopiedReplica,
-  { outline: { last: b } }: CopiedReplica,
+  { outline: { last: a } }: Candidate,
+  { outline: { last: b } }: Candidate,
 ): number {
   return a.term - b.term || a.index - b.index;
 }

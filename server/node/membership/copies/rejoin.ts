@@ -10,7 +10,7 @@ import { Census } from "../../../control/recovery/census/census.ts";
 import type { ReportedCopy } from "./report.ts";
 
 /** The reasons for which a directory waits, and the answers of the nodes that it may follow. */
-export interface RejoinFacts {
+interface RejoinFacts {
   /** Whether a peer has seen a later state of the directory. */
   readonly isOld: boolean;
   /** Whether the directory has missed a decision. It then keeps no replica. */
