@@ -81,12 +81,7 @@ export function buildNode(options: ClusterNodeOptions): ClusterNode {
     isDiskLow: (shard) => core.majorities.isDiskLow(shard),
   });
   const restorer: Restorer = restorerOf(core, namespaces, reconfigurations.namespaces, archiver);
-  const recovery = new MajorityRecovery(
-    core,
-    reconfigurations.alignment,
-    restorer.settlement,
-    restorer.closures,
-  );
+  const recovery = new MajorityRecovery(core, reconfigurations.alignment, restorer);
   const backups = new Backups(core, options.isDiskExhausted ?? (() => false));
   const healing = new Healing(options, core);
   const rowScrub = new RowScrub({

@@ -21,8 +21,7 @@ import { lackOfUsersText, lacksUsers } from "../../base/api/restores.ts";
 import { WriteTracker } from "../../base/api/writes.ts";
 import type { Alignment } from "../reconfiguration/arcs/alignment.ts";
 import { withRestoreLosses } from "../restore/losses.ts";
-import type { Closures } from "../restore/closures.ts";
-import type { Settlement } from "../restore/settlement.ts";
+import type { Restorer } from "../restore/restorer.ts";
 import type { NodeCore } from "../../routing/node-core.ts";
 import { pause } from "../../base/runtime/timers.ts";
 import { findLostKeys } from "./lost-keys.ts";
@@ -52,15 +51,13 @@ const roundPauseMs = 50;
 export class MajorityRecovery implements RecoveryService {
   readonly #core: NodeCore;
   readonly #alignment: Alignment;
-  readonly #settlement: Settlement;
-  readonly #closures: Closures;
+  readonly #restorer: Restorer;
   readonly #survivor: Survivor;
 
-  constructor(core: NodeCore, alignment: Alignment, settlement: Settlement, closures: Closures) {
+  constructor(core: NodeCore, alignment: Alignment, restorer: Restorer) {
     this.#core = core;
     this.#alignment = alignment;
-    this.#settlement = settlement;
-    this.#closures = closures;
+    this.#restorer = restorer;
     this.#survivor = new Survivor(core);
     core.peers.serve(recoverCall, (request) => this.#survivor.answer(request));
   }
@@ -149,7 +146,7 @@ export class MajorityRecovery implements RecoveryService {
     const repeat = `repeat flotilla recover apply ${recovery.id}`;
     const lost = recovery.shards.map(({ shard }) => shard);
     // If a shard does not answer yet, the leader of the meta shard goes on.
-    await this.#closures
+    await this.#restorer.closures
       .settle(Math.min(deadlineMs, this.#core.env.clock() + answerMs))
       .catch((error: unknown) =>
         this.#core.env.log.debug({ error }, "the gates may differ from the record"),
@@ -158,7 +155,7 @@ export class MajorityRecovery implements RecoveryService {
       const detail = `the shards work again, but open transactions still lock keys: ${repeat}`;
       await this.#nextRound(deadlineMs, detail);
     }
-    const outcome = await this.#settlement.settle(deadlineMs);
+    const outcome = await this.#restorer.settlement.settle(deadlineMs);
     if (outcome === "unfinished") {
       const detail = `the shards are revived, but a restore still keeps some closed: ${repeat}`;
       throw new ServiceError("outcome_unknown", detail);

@@ -1,42 +1,22 @@
 import { type Feature, firstFeatureLevel, hasFeature } from "../../../cluster/feature-level.ts";
 import { eraOf } from "../../../cluster/raft/force.ts";
 import type { ShardId } from "../../../cluster/types.ts";
-import type { NamespaceStatus } from "../../../storage/namespace/requests.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import type { RequestContext } from "../../base/api/service.ts";
 import type { NamespaceRequests } from "../reconfiguration/namespaces/requests.ts";
-import type { LoadStep, Namespace } from "../../data/keyspace/namespace-service.ts";
+import type { LoadStep } from "../../data/keyspace/namespace-service.ts";
 import type { NamespaceDirectory } from "../../data/namespaces/directory.ts";
 import type { NodeCore } from "../../routing/node-core.ts";
 
 /** The access of a restore to the namespaces. It works while they refuse clients. */
-export interface NamespaceLoader {
-  readonly admin: Pick<NamespaceRequests, "list" | "put" | "noteLoad" | "delete">;
-  readonly load: (shard: ShardId, step: LoadStep, context: RequestContext) => Promise<unknown>;
-  /** Resolves to the counters with all changes that were made before the call. */
-  readonly status: (shard: ShardId, context: RequestContext) => Promise<NamespaceStatus>;
-  readonly loaded: (
-    shard: ShardId,
-    start: Uint8Array,
-    context: RequestContext,
-  ) => ReturnType<Namespace["loaded"]>;
-  readonly leases: (shard: ShardId, context: RequestContext) => Promise<readonly bigint[]>;
-  /** Returns the epoch of the cluster map. */
-  readonly epoch: () => number;
-  /** Returns the revision to which a restore or a recovery has raised this cluster last. */
-  readonly lastJump: () => number;
-  /** Returns whether the namespaces understand the commands of a feature. */
-  readonly has: (feature: Feature) => boolean;
-  /** Returns whether a recovery has ever restarted the shard. */
-  readonly wasRevived: (shard: ShardId) => boolean;
-}
+export type NamespaceLoader = ReturnType<typeof namespaceLoaderOf>;
 
 /** Reaches namespaces by their shards, because a name can pass to a new namespace. */
 export function namespaceLoaderOf(
   { env, meta, leaders }: NodeCore,
   namespaces: Pick<NamespaceDirectory, "open" | "unopened">,
-  admin: NamespaceLoader["admin"],
-): NamespaceLoader {
+  admin: Pick<NamespaceRequests, "list" | "put" | "noteLoad" | "delete">,
+) {
   const wasRevived = (id: ShardId): boolean =>
     eraOf(leaders.term(id)) > 0 || meta.recovery?.shards.some(({ shard }) => shard === id) === true;
   const open = async (shard: ShardId, context: RequestContext) => {
@@ -53,18 +33,20 @@ export function namespaceLoaderOf(
   return {
     admin,
     epoch: () => meta.map?.epoch ?? 0,
+    /** Returns the revision to which a restore or a recovery has raised this cluster last. */
     lastJump: () => Math.max(meta.restore?.revision ?? 0, meta.recovery?.floor ?? 0),
-    has: (feature) => hasFeature(meta.map?.featureLevel ?? firstFeatureLevel, feature),
+    has: (feature: Feature) => hasFeature(meta.map?.featureLevel ?? firstFeatureLevel, feature),
     wasRevived,
-    load: (shard, step, context) =>
+    load: (shard: ShardId, step: LoadStep, context: RequestContext): Promise<unknown> =>
       open(shard, context).then(({ namespace, call }) => namespace.load(step, call)),
-    loaded: (shard, start, context) =>
+    loaded: (shard: ShardId, start: Uint8Array, context: RequestContext) =>
       open(shard, context).then(({ namespace, call }) => namespace.loaded(start, call)),
-    leases: (shard, context) =>
+    leases: (shard: ShardId, context: RequestContext) =>
       open(shard, context).then(
         async ({ namespace, call }) => (await namespace.loadedLeases(call)).ids,
       ),
-    status: (shard, context) =>
+    /** Resolves to the counters with all changes that were made before the call. */
+    status: (shard: ShardId, context: RequestContext) =>
       open(shard, context).then(({ namespace, call }) => namespace.status(true, call)),
   };
 }
