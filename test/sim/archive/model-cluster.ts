@@ -85,7 +85,7 @@ export class ModelCluster {
   /** The content at the end of each segment that it has claimed, by its stamp. */
   readonly claimed = new Map<string, Moment>();
   /** Whether the shard takes writes. A copy begins with an open gate. */
-  readonly writeGate = new WriteGate({ get: () => null, find() {}, put() {} } as never);
+  readonly writeGate = new WriteGate({ read: () => null, write() {} } as never);
   /** The state of its own way to the target. */
   link: "up" | "down" | "hung" = "up";
   readonly #around: Surroundings;
