@@ -332,8 +332,8 @@ class Program {
   }
 
   /**
-   * Ends the process when `stopped` resolves. A further signal does not hurry it, because Ctrl-C
-   * often arrives twice: from the terminal, and through the program that has started the node.
+   * Ends the process when `stopped` resolves. A further signal is ignored, because Ctrl-C often
+   * arrives twice: from the terminal, and through the program that has started the node.
    */
   #exitAfter(stopped: Promise<void>, code = 0): void {
     this.#isEnding = true;

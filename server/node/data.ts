@@ -17,8 +17,8 @@ import { QueueCensus } from "../data/queues/queue-census.ts";
 import { QueueService } from "../data/queues/queues.ts";
 import { TakeRequests } from "../data/queues/take-requests.ts";
 import { TransactionCoordinator } from "../data/transactions/coordinator.ts";
-import { Finisher } from "../data/transactions/finisher.ts";
-import { Resolutions } from "../data/transactions/resolutions.ts";
+import { TransactionFinisher } from "../data/transactions/finisher.ts";
+import { ResolutionReporter } from "../data/transactions/resolutions.ts";
 import { currentMsOf, NodeWatchReader } from "../data/watch/reader.ts";
 import type { IdIssuer } from "../data/watch/positions.ts";
 import { WatchService } from "../data/watch/service.ts";
@@ -32,7 +32,7 @@ import { isClosedForWrites } from "../../storage/commands/closure.ts";
 /** The parts of a node that serve native keys. */
 export interface DataParts {
   readonly watches: WatchService;
-  readonly finisher: Finisher;
+  readonly finisher: TransactionFinisher;
   readonly collector: ChunkCollector;
   /** The entrance for clients. All protocols share it, so that they share its limits. */
   readonly keyspace: Keyspace;
@@ -179,8 +179,8 @@ function watchesOf(core: WholeCore): WatchService {
   return watches;
 }
 
-function finisherOf({ env, meta, router, replicas }: NodeCore): Finisher {
-  return new Finisher({
+function finisherOf({ env, meta, router, replicas }: NodeCore): TransactionFinisher {
+  return new TransactionFinisher({
     ...env,
     router,
     ledgers: () => replicas.led(({ ledger }) => ledger),
@@ -192,7 +192,7 @@ function finisherOf({ env, meta, router, replicas }: NodeCore): Finisher {
         map !== null && !router.table.members.has(shard) && (isOld || shard < nextShardId(map))
       );
     },
-    resolutions: new Resolutions(env),
+    resolutions: new ResolutionReporter(env),
   });
 }
 

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Raft } from "../../cluster/raft/raft.ts";
 import { LogIndex, NodeId, ShardId, Term } from "../../cluster/types.ts";
-import { Resolutions } from "../../server/data/transactions/resolutions.ts";
+import { ResolutionReporter } from "../../server/data/transactions/resolutions.ts";
 import { GroupMetrics } from "../../server/telemetry/group-metrics.ts";
 import { HotKeys } from "../../server/telemetry/hot-keys.ts";
 import { Metrics } from "../../server/telemetry/metrics.ts";
@@ -54,7 +54,7 @@ test("resolutions count once for each transaction, and many of them make few eve
   const metrics = new Metrics();
   const events: string[] = [];
   let nowMs = 0;
-  const resolutions = new Resolutions({
+  const resolutions = new ResolutionReporter({
     nodeId: NodeId("n1"),
     onEvent: ({ kind, detail }) => events.push(`${kind}${detail.slice(detail.indexOf(":"))}`),
     work: new WorkMetrics(metrics, new HotKeys({ clock: () => nowMs, random: () => 0 })),

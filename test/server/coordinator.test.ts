@@ -5,7 +5,7 @@ import { newestFeatureLevel } from "../../cluster/feature-level.ts";
 import { ServiceError } from "../../server/base/api/errors.ts";
 import { ownContext } from "../../server/base/api/service.ts";
 import { TransactionCoordinator } from "../../server/data/transactions/coordinator.ts";
-import { Finisher } from "../../server/data/transactions/finisher.ts";
+import { TransactionFinisher } from "../../server/data/transactions/finisher.ts";
 import { planOf } from "../../server/data/transactions/plan.ts";
 import { outcomeUnknown } from "../../server/routing/failures.ts";
 import { bytes, make, plain, ShardHarness } from "../support/shard-harness.ts";
@@ -36,7 +36,7 @@ async function start(deliver = (_shard, _command, apply) => apply()) {
   const queryShard = async (shard, query) => ({ value: await shards[shard].machine.query(query) });
   const router = { featureLevel: newestFeatureLevel, shardOf, executeShard, queryShard };
   const common = { router, origin: "n1/2/i", clock: () => 0 };
-  const finisher = new Finisher({ ...common, isGone: () => false });
+  const finisher = new TransactionFinisher({ ...common, isGone: () => false });
   const { coordinate } = new TransactionCoordinator({
     ...common,
     finisher,

@@ -56,10 +56,10 @@ export interface AccessControlOptions {
   readonly bound?: RevocationBound | undefined;
 }
 
-/** Stands for the number of the token if a certificate has identified the user. */
+/** Replaces the number of the token if a certificate has identified the user. */
 const noToken = -1;
 
-/** Returns the number by which other nodes find a user's token or, below `noToken`, its rule. */
+/** Returns the number by which other nodes find the token, or below `noToken` the login rule. */
 export function proofOf({ token, ruleId }: Principal): number {
   return ruleId === undefined ? (token?.id ?? noToken) : noToken - 1 - ruleId;
 }
@@ -151,12 +151,12 @@ export class AccessControl {
     return this.isLapsed && this.#options.bound?.hasFailed === true;
   }
 
-  /** A node that has never had a cluster knows no token that could have been revoked. */
+  /** Whether tokens can have been revoked. That is not so on a node that never had a cluster. */
   get #isRevocable(): boolean {
     return this.state.isOn || (this.isOn && this.knowsUsers);
   }
 
-  /** Has the users and roles confirmed before they lapse. */
+  /** Asks the meta shard to confirm the users and roles before they lapse. */
   tick(): void {
     if (this.#options.bound?.isDue === true && this.#isRevocable) {
       void this.catchUp();

@@ -20,7 +20,7 @@ export class AuditFile implements AuditOutput {
   #waiting: string[] = [];
   #waitingCharacters = 0;
   #writing: Promise<void> | null = null;
-  /** Creations take turns, because in a dead mount they would use up the database's threads. */
+  /** Creations run one at a time, because in a dead mount they would block all threads. */
   #creating = Promise.resolve();
   /** Whether the last write has left a part of a line. */
   #isTorn = false;

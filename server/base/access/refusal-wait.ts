@@ -5,8 +5,8 @@ import type { AccessControl } from "./access-control.ts";
 const askAgainMs = 100;
 
 /**
- * Lets requests wait for the newest users and roles before they are refused. They share one
- * question at a time, so that wrong tokens cannot overload the meta shard.
+ * Lets requests wait for the newest users and roles before they are refused. They share one query
+ * at a time, so that wrong tokens cannot overload the meta shard.
  */
 export class RefusalWait {
   readonly #access: Pick<AccessControl, "catchUp">;

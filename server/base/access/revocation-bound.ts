@@ -6,9 +6,9 @@ export const recheckMs = 250;
 const renewalMsMax = 1000;
 
 /**
- * Limits the time for which a node can miss a change of users or roles. The node trusts its own for
- * that long after the start of a question that the meta shard has confirmed. So a restart gains it
- * no time.
+ * Limits the time for which a node can miss a change of users or roles. The node trusts its copy
+ * for that long after it has sent a query that the meta shard confirmed. So a restart gains no
+ * time.
  */
 export class RevocationBound {
   readonly #boundMs: number;

@@ -24,7 +24,7 @@ export interface ClusterEvent {
   };
 }
 
-/** Kinds of events: */
+/** The kinds of events. */
 export type ClusterEventKind =
   /** This node has started and knows its cluster. */
   | "node_started"
@@ -62,7 +62,7 @@ export type ClusterEventKind =
   | "leader_zones_changed"
   /** A replica has received the whole state of its shard from the leader. */
   | "snapshot_received"
-  /** A job that changes the cluster has started, by an operator or because a node is dead. */
+  /** A reconfiguration has started, by an operator or because a node is dead. */
   | "job_started"
   /** A scheduled backup was verified, or a client has reported a backup. */
   | "backup_complete"
@@ -74,13 +74,13 @@ export type ClusterEventKind =
   | "backup_gap"
   /** The target has the record of a standby's promotion. `detail` says what follows from it. */
   | "standby_promoted"
-  /** A job cannot continue. `detail` says what is missing. */
+  /** A reconfiguration cannot continue. `detail` says what is missing. */
   | "job_waiting"
   /** An operator has revived shards that had lost their majority. Writes may have been lost. */
   | "recovered"
   /** This node has ended transactions in place of their coordinators. `detail` counts them. */
   | "transactions_resolved"
-  /** A job has ended or was cancelled. */
+  /** A reconfiguration has ended or was cancelled. */
   | "job_ended"
   /** An attempt to restore a backup into the whole cluster has begun. */
   | "restore_started"
@@ -98,7 +98,7 @@ export type ClusterEventKind =
   | "namespace_changed"
   /** A namespace was deleted with all its keys. */
   | "namespace_deleted"
-  /** A group has the members that a job has planned. */
+  /** A group has the members that a reconfiguration has planned. */
   | "replica_moved"
   /** A shard has given arcs to another shard, with all their keys. */
   | "arcs_moved";

@@ -7,7 +7,7 @@ import { decodeJson, shape } from "./json-shape.ts";
 export interface NodeLoad {
   /** Monotonic time since the process started. */
   readonly uptimeMs: number;
-  /** Time for which the event loop was busy. A saturated node adds as much as to `uptimeMs`. */
+  /** Time for which the event loop was busy. On a saturated node it grows as fast as uptime. */
   readonly loopBusyMs: number;
   /** Processor time of all threads of the process. */
   readonly processorMs: number;

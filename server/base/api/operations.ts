@@ -24,10 +24,9 @@ export type ShardChange =
   | { readonly type: "resize"; readonly factor: number };
 
 /**
- * Operations that change the cluster itself. Any node accepts them. They throw a `ServiceError`
- * (errors.ts). A repeated request returns the reconfiguration of the first one while that
- * reconfiguration runs. With `once`, it makes no change that an earlier attempt has made, whatever
- * has happened since.
+ * Operations that change the cluster itself. Any node accepts them. They throw a `ServiceError`. A
+ * repeated request returns the reconfiguration of the first one while that runs. With `once`, it
+ * makes no change that an earlier attempt has made, whatever has happened since.
  */
 export interface ClusterOperations {
   /** Returns all reconfigurations that this node knows, oldest first. */
@@ -47,9 +46,8 @@ export interface ClusterOperations {
   /** Returns the reconfiguration that `vacate` would start now, without an id. Changes nothing. */
   preview(node: NodeId, isRemoval: boolean): Reconfiguration;
   /**
-   * Like `vacate`, for all nodes of a machine. No reconfiguration starts while one of them can take
-   * replicas. If all were removed lately and have the name of the machine, resolves to those
-   * reconfigurations.
+   * Like `vacate`, for all nodes of a machine. Nothing starts while one of them can take replicas.
+   * If all were removed lately and have the machine's name, resolves to those removals.
    */
   vacateMachine(
     name: string,
@@ -71,10 +69,7 @@ export interface ClusterOperations {
   previewReshape(change: ShardChange): Promise<Reconfiguration>;
   /** Returns whether all shards keep a majority without these nodes. Rejects an unknown node. */
   canStop(nodes: readonly NodeId[]): Promise<StopAnswer>;
-  /**
-   * Lets a node have replicas again. Cancels the reconfiguration that drains or removes the node,
-   * and returns the reconfiguration. Returns null if there is no such reconfiguration.
-   */
+  /** Lets a node have replicas again. Cancels and returns its drain or removal, if any. */
   undrain(node: NodeId, deadlineMs: number, once?: KeyedChange): Promise<Reconfiguration | null>;
   /**
    * Cancels a reconfiguration. Moves that cannot be taken back are still completed. Rejects if

@@ -72,7 +72,7 @@ export interface RecoveryChoices {
 
 /** Revives shards that have lost their majority for good. Needs no majority of any shard. */
 export interface RecoveryService {
-  /** Changes nothing. */
+  /** Computes the plan of a recovery, and changes nothing. */
   plan(): Promise<RecoveryPlan>;
   /**
    * Carries out a plan, or continues it. Resolves when all its shards have a leader, and their

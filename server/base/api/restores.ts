@@ -38,7 +38,7 @@ export const closureActions = [
   "overrule",
 ] as const;
 
-/** One of them. `complete`, `undo` and `open` name the number of the closure. */
+/** One of these requests. `complete`, `undo` and `open` name the number of the closure. */
 export interface ClosureRequest {
   readonly action: (typeof closureActions)[number];
   readonly standbyId: string;
@@ -85,7 +85,7 @@ export interface ContentsPage {
   readonly next: ContentsCursor | null;
 }
 
-/** The room that one copy of a backup needs. */
+/** The space that one copy of a backup needs. */
 export interface RestoreSize {
   readonly diskBytes: number;
   /** Number of TTL groups and of keys with their own time to live, and the size of their names. */
@@ -130,7 +130,7 @@ export interface NamespaceLoadRequest {
   readonly records: readonly BackupRecord[];
 }
 
-/** The fate of the keys in one request. */
+/** What has happened to the keys of one request. */
 export interface RestoreCounts {
   written: number;
   /** Keys that exist with the same content. */

@@ -22,7 +22,7 @@ import type { Restores } from "./restores.ts";
 import type { RecoveryService } from "./recovery.ts";
 import { StageTimes } from "./stage-times.ts";
 
-/** Protocols take these numbers from here, so that their key routes need nothing of cluster/. */
+/** Re-exported, so that the key routes of protocols need to import nothing from cluster/. */
 export { Revision, ShardId };
 
 /**
@@ -54,7 +54,7 @@ export interface ClusterService {
   cluster(): ClusterView;
   /** Returns the load of each node of the cluster, or null for a node that does not answer. */
   loads(addition?: "usage"): Promise<ReadonlyMap<NodeId, NodeLoad | null>>;
-  /** Returns the sizes of the shards whose keys are counted, and has the others counted. */
+  /** Returns the sizes of the shards whose keys are counted, and starts to count the others. */
   sizes(): Promise<ReadonlyMap<number, ShardSize>>;
 }
 

@@ -11,12 +11,12 @@ const keptMs = 86_400_000;
 const fetchMs = 5000;
 const documentBytesMax = 2 ** 20;
 /** Maximum time for which a request waits for keys, and maximum number of such requests. */
-const patienceMs = 2000;
+const keyWaitMs = 2000;
 const waitingMax = 1024;
 const withoutDiscovery =
   "the API server publishes its keys only if its first --service-account-issuer is an https URL";
 
-/** The place of an issuer's keys. */
+/** Where the keys of an issuer are fetched. */
 export interface IssuerSource {
   /** The name that login rules use. */
   readonly name: string;
@@ -122,10 +122,10 @@ export class LoginIssuer {
     if (fetching === null || this.#waiting >= waitingMax) {
       return;
     }
-    // The place stays taken until the fetch ends, because the fetch holds the callback.
+    // The wait counts until the fetch ends, because the fetch holds the callback.
     this.#waiting += 1;
     await new Promise<void>((resolve) => {
-      const timer = systemTimers.after(patienceMs, resolve);
+      const timer = systemTimers.after(keyWaitMs, resolve);
       void fetching.then(resolve).then(() => timer.cancel());
     });
   }

@@ -23,7 +23,7 @@ const toleranceMs = 30_000;
 const tokenBytesMax = 14 * 1024;
 const knownMax = 10_000;
 const knownBytesMax = 16 * 2 ** 20;
-/** Signatures that are checked at a time. They need the same threads as the disk. */
+/** Number of signatures that are checked at a time. They need the same threads as the disk. */
 const lanes = 2;
 /** Checks that may wait for a lane: all together, and those of one client. */
 const checksMax = 1024;

@@ -34,7 +34,7 @@ export class CertificateFolder {
   #current: Certificate;
   #timer: Timer | null = null;
   #isWatching = false;
-  /** Reloads take turns, because in a dead mount they would use up the threads of the database. */
+  /** Reloads run one at a time, because in a dead mount they would block all threads. */
   #reloading = Promise.resolve();
 
   private constructor(options: CertificateFolderOptions, content: string, current: Certificate) {

@@ -12,7 +12,7 @@ export interface DiskSpaceMonitorOptions {
 }
 
 /** Interval of the measurements while there is much free space. */
-const lookMs = 1000;
+const measureMs = 1000;
 /** Minimum pause between compactions. It is also at least `restRatio` times their duration. */
 const compactMs = 5000;
 const restRatio = 10;
@@ -42,7 +42,7 @@ export class DiskSpaceMonitor {
     this.#isBusy = true;
     this.#look()
       .catch((error: unknown) => {
-        this.#nextLookMs = clock() + lookMs;
+        this.#nextLookMs = clock() + measureMs;
         log.warn({ error }, "the free disk space could not be measured");
       })
       .finally(() => {
@@ -54,10 +54,9 @@ export class DiskSpaceMonitor {
     const { space, clock, compact, log } = this.#options;
     const size = await space.measure();
     this.#report(size);
-    // If little space is left, measure it at every tick, because fast writes can fill it within a
-    // second.
+    // With little space left, measure at every tick: fast writes can fill it within a second.
     const hasMuch = size.freeBytes > 4 * space.limits.lowBytes;
-    this.#nextLookMs = clock() + (hasMuch ? lookMs : 0);
+    this.#nextLookMs = clock() + (hasMuch ? measureMs : 0);
     const startedMs = clock();
     const isDue = space.state !== "ok" && startedMs >= this.#nextCompactionMs;
     if (isDue && space.canCompact(size)) {

@@ -1,7 +1,7 @@
 import type { Log } from "./log.ts";
 
-/** Time for which attempts must fail before somebody should look at them. */
-const patienceMs = 60_000;
+/** Time for which attempts must keep failing before a warning is logged. */
+const warnAfterMs = 60_000;
 /** Time between two warnings about the same work. */
 const reminderMs = 600_000;
 
@@ -30,8 +30,8 @@ export class LastingFailures {
   failed(work: string, fields: object, message: string, durationMs = 0): void {
     const nowMs = this.#clock();
     const known = this.#streaks.get(work);
-    const isSameStreak = known !== undefined && nowMs - durationMs - known.lastMs < patienceMs;
-    const streak = isSameStreak ? known : { lastMs: nowMs, warnAtMs: nowMs + patienceMs };
+    const isSameStreak = known !== undefined && nowMs - durationMs - known.lastMs < warnAfterMs;
+    const streak = isSameStreak ? known : { lastMs: nowMs, warnAtMs: nowMs + warnAfterMs };
     streak.lastMs = nowMs;
     this.#streaks.set(work, streak);
     if (nowMs < streak.warnAtMs) {

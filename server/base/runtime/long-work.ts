@@ -32,7 +32,11 @@ export function beginWork(restMs: number): Promise<void> {
 
 async function runNext<T>(work: () => Promise<T> | T, extraRestMs: number): Promise<T> {
   const restMs = restUntilMs - performance.now();
-  await (restMs < 1 ? new Promise<void>((resolve) => soon(resolve)) : pause(timers, restMs));
+  if (restMs < 1) {
+    await new Promise<void>((resolve) => soon(resolve));
+  } else {
+    await pause(timers, restMs);
+  }
   const begunMs = performance.now();
   try {
     return work();

@@ -55,8 +55,7 @@ export class Ticker {
   #check(): void {
     const { intervalMs, clock, onTick } = this.#options;
     const elapsed = clock() - this.#lastMs;
-    // Timers fire slightly early or late. Rounding to the nearest interval still gives one tick per
-    // interval.
+    // Timers fire slightly early or late. Rounding still gives one tick per interval.
     const ticks = Math.floor(elapsed / intervalMs + 0.5);
     this.#lastMs += ticks * intervalMs;
     this.#plan();

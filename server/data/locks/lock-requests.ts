@@ -30,10 +30,7 @@ type Outcome = Served<CommandOutcome>;
 
 /** Pause before a request repeats a failed command. */
 const retryMs = 100;
-/**
- * Time for which a place in the queue remains after its request has stopped waiting. Within this
- * time, the request can remove the place itself.
- */
+/** Time for which a place in the queue outlasts the wait, so that its request can remove it. */
 const placeGraceMs = 5000;
 /**
  * A place that stays is first renewed after this multiple of its time to live. That limits how long
@@ -130,14 +127,12 @@ class LockCommands {
   readonly #options: LockRequestsOptions;
   readonly #context: RequestContext;
   readonly #timeoutMs: number;
-  /**
-   * Revision of the request's `lock_acquire`. Later commands identify the place or the lock by it.
-   */
+  /** Revision of the request's `lock_acquire`, by which later commands identify the request. */
   #asked = Revision(0);
   /** Whether a claim was sent. One that comes too early cuts a kept place to its time to live. */
   #hasClaimed = false;
   /** The error of a claim that may have been applied, until a later one has an answer. */
-  #doubt: ServiceError | null = null;
+  #unknownOutcome: ServiceError | null = null;
 
   constructor(options: LockRequestsOptions, request: LockRequest, context: RequestContext) {
     this.request = request;
@@ -200,11 +195,11 @@ class LockCommands {
       const claimed = this.#hasClaims
         ? await this.#win({ type: "lock_keep_alive", lock, owner, token: this.#asked, ttlMs })
         : await this.acquire();
-      this.#doubt = null;
+      this.#unknownOutcome = null;
       return claimed;
     } catch (error) {
       passUnlessService(error);
-      this.#doubt = isRefusal(error) ? this.#doubt : error;
+      this.#unknownOutcome = isRefusal(error) ? this.#unknownOutcome : error;
       return null;
     }
   }
@@ -217,8 +212,8 @@ class LockCommands {
     const { lock, owner, gone } = this.request;
     const stays = this.request.stays && !gone.aborted;
     const { result } = latest.value;
-    if (stays && this.#doubt !== null) {
-      throw unknown(owner, this.#doubt);
+    if (stays && this.#unknownOutcome !== null) {
+      throw unknown(owner, this.#unknownOutcome);
     }
     if (stays || result.type !== "lock_queued") {
       return latest;
@@ -269,10 +264,7 @@ class LockCommands {
     return { ...renewed, value: { ...renewed.value, replayed } };
   }
 
-  /**
-   * Releases a place or a lock with the rights of the node, because the client may have lost its
-   * rights in the meantime.
-   */
+  /** Releases a place or a lock as the node, because the client may have lost its rights. */
   #cleanUp(command: Command): Promise<Outcome> {
     return this.#execute(command, nodeItself);
   }

@@ -10,11 +10,11 @@ import {
 } from "../../../storage/transactions/answers.ts";
 import type { RequestContext, Served } from "../../base/api/service.ts";
 import type { Router } from "../../routing/router.ts";
-import type { Part, TransactionPlan } from "./plan.ts";
+import type { ShardPart, TransactionPlan } from "./plan.ts";
 
-/** The verdict of a part that has locked nothing. */
-export interface Judged extends Served<QueryResultOf<"txn_judge">> {
-  readonly part: Part;
+/** What one shard's part of a transaction would do, as evaluated without locking keys. */
+export interface EvaluatedPart extends Served<QueryResultOf<"txn_judge">> {
+  readonly part: ShardPart;
 }
 
 /**
@@ -36,8 +36,8 @@ export function judgeParts(
   router: Pick<Router, "queryShard">,
   { home, others }: TransactionPlan,
   context: RequestContext,
-): Promise<readonly Judged[]> {
-  const judge = async (part: Part): Promise<Judged> => ({
+): Promise<readonly EvaluatedPart[]> {
+  const judge = async (part: ShardPart): Promise<EvaluatedPart> => ({
     part,
     ...(await ask(router, part, { type: "txn_judge", part: part.command }, context)),
   });
@@ -47,7 +47,7 @@ export function judgeParts(
 /** Resolves to whether there was a moment at which all these verdicts were true. */
 export async function isOneMoment(
   router: Pick<Router, "queryShard">,
-  judged: readonly Judged[],
+  judged: readonly EvaluatedPart[],
   context: RequestContext,
 ): Promise<boolean> {
   // One state of one shard is one moment, unless a transaction is about to change it.
@@ -67,7 +67,7 @@ export async function isOneMoment(
 /** Returns the answer to a transaction whose verdicts choose a branch without writes. */
 export function answerFrom(
   { home, layout }: TransactionPlan,
-  judged: readonly Judged[],
+  judged: readonly EvaluatedPart[],
 ): Served<CommandOutcome> {
   const [first] = judged;
   assert(first !== undefined, "a transaction has a home");
@@ -88,7 +88,7 @@ export function answerFrom(
 
 function ask<Type extends Query["type"]>(
   router: Pick<Router, "queryShard">,
-  { shard }: Part,
+  { shard }: ShardPart,
   query: Query & { type: Type },
   context: RequestContext,
 ): Promise<Served<QueryResultOf<Type>>> {

@@ -17,16 +17,16 @@ import type { CoordinatedRun } from "../keyspace/gatekeeper.ts";
 import { requireFeature, type ShardMap } from "../keyspace/shard-rules.ts";
 import { answerFrom, readConsistently } from "./consistent-read.ts";
 import { proveFailure, seemsToFail } from "./early-failure.ts";
-import type { Finisher } from "./finisher.ts";
-import { onlyReads, type TransactionPlan, planOf, type Spread } from "./plan.ts";
-import { Rivals, stakesOf } from "./rivals.ts";
-import { Conflict, TwoPhaseCommit } from "./two-phase-commit.ts";
+import type { TransactionFinisher } from "./finisher.ts";
+import { onlyReads, type TransactionPlan, planOf, type MultiShardCommand } from "./plan.ts";
+import { Rivals, contestedKeysOf } from "./rivals.ts";
+import { AttemptConflict, TwoPhaseCommit } from "./two-phase-commit.ts";
 
 /** The dependencies of a `TransactionCoordinator`. */
 export interface TransactionCoordinatorOptions {
   readonly router: ShardMap & Pick<Router, "executeShard" | "queryShard">;
   readonly localReads: Pick<LocalReads, "hosts" | "read">;
-  readonly finisher: Pick<Finisher, "finish" | "inquire">;
+  readonly finisher: Pick<TransactionFinisher, "finish" | "inquire">;
   /** `nodeId/incarnation/instanceId` of this process. */
   readonly origin: string;
   /** Returns the newest revision that this node has heard of. */
@@ -92,7 +92,7 @@ export class TransactionCoordinator {
 
   /** Resolves to the outcome that the command would have on one shard with all its keys. */
   async #run(
-    { command, isRead }: { readonly command: Spread; readonly isRead: boolean },
+    { command, isRead }: { readonly command: MultiShardCommand; readonly isRead: boolean },
     first: TransactionPlan,
     context: RequestContext,
     idempotency: IdempotencyKey | null,
@@ -179,10 +179,10 @@ export class TransactionCoordinator {
   ): Promise<Served<CommandOutcome>> {
     const { router, localReads, clock } = this.#options;
     const patientUntilMs = clock() + lockWaitMs(context.deadlineMs - clock());
-    const stakes = stakesOf(plan);
+    const contested = contestedKeysOf(plan);
     let isInDoubt = await seemsToFail(localReads, plan, context);
     for (let checks = 0; checks < checksMax;) {
-      const rival = isInDoubt ? null : this.#rivals.wait(stakes);
+      const rival = isInDoubt ? null : this.#rivals.wait(contested);
       if (!isInDoubt && rival === null) {
         break;
       }
@@ -201,7 +201,7 @@ export class TransactionCoordinator {
       }
       isInDoubt = proof === "changed";
     }
-    const remove = this.#rivals.add(stakes);
+    const remove = this.#rivals.add(contested);
     try {
       return await this.#attempt(plan, context, (it, inOrder) => it.run(inOrder, idempotency));
     } finally {
@@ -213,7 +213,10 @@ export class TransactionCoordinator {
   async #attempt(
     plan: TransactionPlan,
     context: RequestContext,
-    run: (commit: TwoPhaseCommit, inOrder: boolean) => Promise<Served<CommandOutcome> | Conflict>,
+    run: (
+      commit: TwoPhaseCommit,
+      inOrder: boolean,
+    ) => Promise<Served<CommandOutcome> | AttemptConflict>,
   ): Promise<Served<CommandOutcome>> {
     const { clock, work } = this.#options;
     for (let attempts = 1; ; attempts++) {
@@ -222,7 +225,7 @@ export class TransactionCoordinator {
       const ended = await run(commit, inOrder).finally(() => {
         void commit.finished.then(() => (this.#open -= 1));
       });
-      if (!(ended instanceof Conflict)) {
+      if (!(ended instanceof AttemptConflict)) {
         return ended;
       }
       work?.onConflict();
@@ -257,7 +260,7 @@ export class TransactionCoordinator {
   }
 }
 
-function maySpread(command: Command): command is Spread {
+function maySpread(command: Command): command is MultiShardCommand {
   switch (command.type) {
     case "transaction":
       return true;

@@ -7,8 +7,8 @@ import { ServiceError } from "../../base/api/errors.ts";
 import type { RequestContext } from "../../base/api/service.ts";
 import type { LocalReads } from "../../routing/local-reads.ts";
 import type { Router } from "../../routing/router.ts";
-import { allOf, isOneMoment, type Judged, judgeParts } from "./consistent-read.ts";
-import type { Part, TransactionPlan } from "./plan.ts";
+import { allOf, isOneMoment, type EvaluatedPart, judgeParts } from "./consistent-read.ts";
+import type { ShardPart, TransactionPlan } from "./plan.ts";
 
 /* Finds out without key locks that a transaction changes nothing; see README.md. */
 
@@ -17,7 +17,7 @@ const earlyRefusals: readonly KeyRefusal["type"][] = ["condition_failed", "lock_
 
 /**
  * Returns whether the replicas on this node suggest that a transaction fails. They may lag, so that
- * proves nothing. But it costs no message.
+ * proves nothing, but it costs no message.
  */
 export async function seemsToFail(
   localReads: Pick<LocalReads, "hosts" | "read">,
@@ -26,7 +26,7 @@ export async function seemsToFail(
 ): Promise<boolean> {
   // The verdicts are dropped at once, so they need no memory of the request.
   const readContext = { deadlineMs, signal, hold: () => null };
-  const fails = async ({ shard, command }: Part): Promise<boolean> => {
+  const fails = async ({ shard, command }: ShardPart): Promise<boolean> => {
     const query = { type: "txn_judge", part: command } as const;
     const read = await localReads
       .read(shard, query, { type: "stale" }, readContext)
@@ -51,7 +51,7 @@ export async function proveFailure(
   router: Pick<Router, "queryShard">,
   plan: TransactionPlan,
   context: RequestContext,
-): Promise<readonly Judged[] | "changed" | "open"> {
+): Promise<readonly EvaluatedPart[] | "changed" | "open"> {
   const judged = await judgeParts(router, plan, context);
   const verdicts: readonly PartVerdict[] = judged.map(({ value }) => value.verdict);
   const branch = branchOf(plan.layout, verdicts, stateLimits.transactionAnswerBytesMax);

@@ -9,10 +9,10 @@ import type { PreparedPart } from "../../../storage/transactions/rows.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import { ownContext } from "../../base/api/service.ts";
 import type { Router } from "../../routing/router.ts";
-import type { Resolutions } from "./resolutions.ts";
+import type { ResolutionReporter } from "./resolutions.ts";
 
-/** The dependencies of a `Finisher`. */
-export interface FinisherOptions {
+/** The dependencies of a `TransactionFinisher`. */
+export interface TransactionFinisherOptions {
   readonly router: Pick<Router, "executeShard">;
   /** `nodeId/incarnation/instanceId` of this process. */
   readonly origin: string;
@@ -24,25 +24,25 @@ export interface FinisherOptions {
    * open transactions, or a recovery has lost it.
    */
   readonly isGone: (shard: ShardId, revision: number) => boolean;
-  readonly resolutions: Pick<Resolutions, "add" | "tick">;
+  readonly resolutions: Pick<ResolutionReporter, "add" | "tick">;
   readonly clock: () => number;
 }
 
 /** Time that each step gets. After a failure, the leaders of the shards take over. */
 const stepMs = 10_000;
 /** Age from which a home shard carries out a decision itself. */
-const decisionPatienceMs = 1000;
+const decisionTakeoverMs = 1000;
 /** Time after which a failed resolution is tried again. */
-const againMs = 500;
+const retryMs = 500;
 /** Maximum number of resolutions that a node runs at a time. */
 const resolvingMax = 256;
 
 /**
- * Ends transactions after their clients have an answer, and those that their coordinators have left
- * open. It acts as the node, so a revoked token cannot tear a transaction.
+ * Completes transactions after their clients have an answer, and those that their coordinators have
+ * left open. It acts as the node, so a revoked token cannot leave one half applied.
  */
-export class Finisher {
-  readonly #options: FinisherOptions;
+export class TransactionFinisher {
+  readonly #options: TransactionFinisherOptions;
   /** The decisions that all their shards have carried out, by home shard. */
   readonly #finished = new Map<ShardId, string[]>();
   /** For each record of a ledger, the time before which no resolution begins. */
@@ -50,7 +50,7 @@ export class Finisher {
   #resolving = 0;
   readonly #stop = new AbortController();
 
-  constructor(options: FinisherOptions) {
+  constructor(options: TransactionFinisherOptions) {
     this.#options = options;
   }
 
@@ -115,7 +115,7 @@ export class Finisher {
       }
       for (const decision of decisions.values()) {
         const { id, shards, commit, sinceMs } = decision;
-        if (nowMs - sinceMs < decisionPatienceMs) {
+        if (nowMs - sinceMs < decisionTakeoverMs) {
           break;
         }
         const attempt = { id, home: shard };
@@ -149,7 +149,7 @@ export class Finisher {
     this.#dueMs.set(record, Infinity);
     void run().then((isCommitted) => {
       this.#resolving -= 1;
-      this.#dueMs.set(record, clock() + againMs);
+      this.#dueMs.set(record, clock() + retryMs);
       if (isCommitted !== null) {
         resolutions.add(id, isCommitted ? "committed" : "aborted");
       }

@@ -14,11 +14,11 @@ import { ServiceError } from "../../base/api/errors.ts";
 import { judgement } from "../keyspace/operations.ts";
 import { requireOneShard, type ShardMap } from "../keyspace/shard-rules.ts";
 
-/** A transaction, or one write whose fence is on another shard. */
-export type Spread = TransactionCommand | Exclude<TransactionOperation, { type: "get" }>;
+/** A command that may span shards: a transaction, or a write whose fence is on another shard. */
+export type MultiShardCommand = TransactionCommand | Exclude<TransactionOperation, { type: "get" }>;
 
 /** The comparisons and operations of a transaction on one shard. */
-export interface Part {
+export interface ShardPart {
   readonly shard: ShardId;
   readonly command: TransactionCommand;
 }
@@ -26,8 +26,8 @@ export interface Part {
 /** A transaction, divided among its shards. */
 export interface TransactionPlan {
   /** The part on the shard of the first key. It is the same for every retry of a request. */
-  readonly home: Part;
-  readonly others: readonly Part[];
+  readonly home: ShardPart;
+  readonly others: readonly ShardPart[];
   readonly layout: TransactionLayout;
   readonly resource: Uint8Array;
   /** Whether the transaction changes keys even if a comparison is false. */
@@ -45,7 +45,7 @@ interface Draft {
 }
 
 /** Divides a command. Throws if it has too many shards, or a key is apart from its TTL group. */
-export function planOf(spread: Spread, map: ShardMap): TransactionPlan {
+export function planOf(spread: MultiShardCommand, map: ShardMap): TransactionPlan {
   const isSingle = spread.type !== "transaction";
   const whole = isSingle ? { compares: [], success: [spread], failure: [] } : spread;
   const drafts = new Map<ShardId, Draft>();
@@ -70,9 +70,11 @@ export function planOf(spread: Spread, map: ShardMap): TransactionPlan {
     return draft.at;
   });
   const layout = { compares, success: place("success"), failure: place("failure"), isSingle };
-  const [home, ...others] = [...drafts].map(([shard, { compares, success, failure }]): Part => {
-    return { shard, command: { type: "transaction", compares, success, failure } };
-  });
+  const [home, ...others] = [...drafts].map(
+    ([shard, { compares, success, failure }]): ShardPart => {
+      return { shard, command: { type: "transaction", compares, success, failure } };
+    },
+  );
   if (home === undefined || drafts.size > transactionShardsMax) {
     throw new ServiceError(
       "cross_shard",

@@ -3,8 +3,8 @@ import type { ClusterEvent } from "../../base/api/events.ts";
 import type { WorkObserver } from "../../base/api/work-observer.ts";
 import type { Log } from "../../base/runtime/log.ts";
 
-/** The dependencies of `Resolutions`. */
-export interface ResolutionsOptions {
+/** The dependencies of `ResolutionReporter`. */
+export interface ResolutionReporterOptions {
   readonly nodeId: NodeId;
   readonly onEvent: (event: ClusterEvent) => void;
   readonly work: Pick<WorkObserver, "onResolved"> | null;
@@ -20,14 +20,14 @@ const restMs = 10_000;
 const knownMax = 4096;
 
 /** Reports the transactions that this node has ended in place of their coordinators. */
-export class Resolutions {
-  readonly #options: ResolutionsOptions;
+export class ResolutionReporter {
+  readonly #options: ResolutionReporterOptions;
   readonly #known = new Set<string>();
   #counts = { committed: 0, aborted: 0 };
   #dueMs = Infinity;
   #reportedMs = -Infinity;
 
-  constructor(options: ResolutionsOptions) {
+  constructor(options: ResolutionReporterOptions) {
     this.#options = options;
   }
 

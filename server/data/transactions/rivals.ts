@@ -3,15 +3,15 @@ import { latin1Of } from "../../../storage/disk/key-ranges.ts";
 import type { Timer, Timers } from "../../base/runtime/timers.ts";
 import type { TransactionPlan } from "./plan.ts";
 
-/** The keys by which transactions are each other's rivals. */
-export interface Stakes {
+/** The keys over which a transaction can conflict with others. */
+export interface ContestedKeys {
   /** The keys that the transaction expects to be unchanged. */
   readonly expected: readonly string[];
   /** Those of them that it writes. */
   readonly written: readonly string[];
 }
 
-/** A transaction that is on its way to key locks, or has them. */
+/** A transaction that has key locks, or is about to take them. */
 interface Rival {
   readonly written: readonly string[];
   /** Null until another transaction waits for it. */
@@ -37,7 +37,7 @@ export class Rivals {
    * Returns null if no rival is running. Otherwise resolves to true when one has ended, or to false
    * when it has taken too long. It then no longer counts as a rival.
    */
-  wait({ expected }: Stakes): Promise<boolean> | null {
+  wait({ expected }: ContestedKeys): Promise<boolean> | null {
     const rival = expected.map((key) => this.#byKey.get(key)).find((each) => each !== undefined);
     if (rival === undefined) {
       return null;
@@ -50,7 +50,7 @@ export class Rivals {
   }
 
   /** Makes a transaction the rival of later ones, until the returned function is called. */
-  add({ written }: Stakes): () => void {
+  add({ written }: ContestedKeys): () => void {
     const rival: Rival = { written, wait: null };
     written.forEach((key) => this.#byKey.set(key, rival));
     return () => this.#remove(rival, true);
@@ -67,8 +67,8 @@ export class Rivals {
   }
 }
 
-/** Returns the stakes of a transaction. One that writes after a failed comparison has none. */
-export function stakesOf({ home, others, writesOnFailure }: TransactionPlan): Stakes {
+/** Returns the contested keys. A transaction that writes after a failed comparison has none. */
+export function contestedKeysOf({ home, others, writesOnFailure }: TransactionPlan): ContestedKeys {
   if (writesOnFailure) {
     return { expected: [], written: [] };
   }

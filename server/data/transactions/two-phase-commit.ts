@@ -15,19 +15,19 @@ import { errorDefinitions, ServiceError } from "../../base/api/errors.ts";
 import type { RequestContext, Served } from "../../base/api/service.ts";
 import { noLeader, tooManyTransactions, tooMuchQueued } from "../../routing/failures.ts";
 import type { Router } from "../../routing/router.ts";
-import { allOf, type Judged } from "./consistent-read.ts";
-import type { Finisher } from "./finisher.ts";
-import type { Part, TransactionPlan } from "./plan.ts";
+import { allOf, type EvaluatedPart } from "./consistent-read.ts";
+import type { TransactionFinisher } from "./finisher.ts";
+import type { ShardPart, TransactionPlan } from "./plan.ts";
 
 /** The parts of a node that an attempt uses. */
 export interface CommitParts {
   readonly router: Pick<Router, "executeShard">;
-  readonly finisher: Pick<Finisher, "finish" | "inquire">;
+  readonly finisher: Pick<TransactionFinisher, "finish" | "inquire">;
   readonly clock: () => number;
 }
 
 /** An attempt that has changed nothing, and that another attempt may replace. */
-export class Conflict {
+export class AttemptConflict {
   /** The client's error if there is no other attempt. */
   readonly error: ServiceError;
   /** The lowest stamp that the home shard accepts, if that was the reason. */
@@ -78,10 +78,10 @@ export class TwoPhaseCommit {
   async run(
     inOrder: boolean,
     idempotency: IdempotencyKey | null,
-  ): Promise<Served<CommandOutcome> | Conflict> {
+  ): Promise<Served<CommandOutcome> | AttemptConflict> {
     const { home, others } = this.#plan;
     const isHomeLast = others.every(({ shard }) => shard < home.shard);
-    let verdicts: ReadonlyMap<Part, PartVerdict>;
+    let verdicts: ReadonlyMap<ShardPart, PartVerdict>;
     try {
       verdicts = inOrder
         ? await this.#prepareInOrder(isHomeLast && others.length > 0 ? others : [home, ...others])
@@ -112,9 +112,9 @@ export class TwoPhaseCommit {
    * like that of another shard. So it waits for no key, and can change none.
    */
   keepFailure(
-    judged: readonly Judged[],
+    judged: readonly EvaluatedPart[],
     idempotency: IdempotencyKey,
-  ): Promise<Served<CommandOutcome> | Conflict> {
+  ): Promise<Served<CommandOutcome> | AttemptConflict> {
     const { layout, resource } = this.#plan;
     const shifted = (place: OperationOwner): OperationOwner => ({ ...place, part: place.part + 1 });
     const command: DecideCommand = {
@@ -135,15 +135,15 @@ export class TwoPhaseCommit {
     return this.#decide(command, idempotency);
   }
 
-  async #prepareInOrder(parts: readonly Part[]): Promise<ReadonlyMap<Part, PartVerdict>> {
-    const verdicts = new Map<Part, PartVerdict>();
+  async #prepareInOrder(parts: readonly ShardPart[]): Promise<ReadonlyMap<ShardPart, PartVerdict>> {
+    const verdicts = new Map<ShardPart, PartVerdict>();
     for (const part of parts.toSorted((a, b) => a.shard - b.shard)) {
       verdicts.set(...(await this.#prepare(part, true)));
     }
     return verdicts;
   }
 
-  async #prepare(part: Part, waits: boolean): Promise<readonly [Part, PartVerdict]> {
+  async #prepare(part: ShardPart, waits: boolean): Promise<readonly [ShardPart, PartVerdict]> {
     const { router, clock } = this.#parts;
     const { shard } = part;
     const context = this.#context;
@@ -178,7 +178,7 @@ export class TwoPhaseCommit {
   async #decide(
     command: DecideCommand,
     idempotency: IdempotencyKey | null,
-  ): Promise<Served<CommandOutcome> | Conflict> {
+  ): Promise<Served<CommandOutcome> | AttemptConflict> {
     const { home } = this.#attempt;
     let served: Served<CommandOutcome>;
     try {
@@ -207,7 +207,7 @@ export class TwoPhaseCommit {
       throw tooManyTransactions(home);
     }
     return result.type === "too_late"
-      ? new Conflict(tooMuchQueued(home), result.horizon)
+      ? new AttemptConflict(tooMuchQueued(home), result.horizon)
       : { ...served, value: answerOf(command, served.value) };
   }
 
@@ -228,17 +228,17 @@ function isRefusal(error: unknown): boolean {
 }
 
 /** Returns the conflict that an error before the decision means. Throws any other error. */
-function conflictOf(error: unknown): Conflict {
+function conflictOf(error: unknown): AttemptConflict {
   if (!(error instanceof ServiceError)) {
     throw error;
   }
   const { shard, leader = null } = error.options;
   // A shard applies nothing without a decision, even if it has prepared its part.
   if (error.code === "outcome_unknown" && shard !== undefined) {
-    return new Conflict(noLeader(shard, leader));
+    return new AttemptConflict(noLeader(shard, leader));
   }
   if (error.code === "key_locked") {
-    return new Conflict(error);
+    return new AttemptConflict(error);
   }
   throw error;
 }
