@@ -142,7 +142,7 @@ export function fileKindOf(head: Uint8Array, path = "FILE"): FileKind | null {
   if (kind === undefined) {
     return null;
   }
-  const word = /^[\w./@:+=-]+$/.test(path) ? path : `'${path.replaceAll("'", "'\\''")}'`;
+  const word = shellWord(path);
   // tar and Consul unpack such files themselves.
   const isPacked = inner !== undefined && !["tar", "consul", "gzip"].includes(inner.id);
   const name = isPacked ? `${kind.name}, compressed with gzip` : kind.name;
@@ -165,4 +165,9 @@ function expanded(head: Uint8Array): Uint8Array {
   } catch {
     return new Uint8Array();
   }
+}
+
+/** Returns a path as one argument of a command in a shell. */
+export function shellWord(path: string): string {
+  return /^[\w./@:+=-]+$/.test(path) ? path : `'${path.replaceAll("'", "'\\''")}'`;
 }

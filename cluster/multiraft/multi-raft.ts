@@ -62,10 +62,7 @@ export class MultiRaft {
     this.links = parts.links;
   }
 
-  /**
-   * Opens every shard in the store and returns them, including damaged shards. Must be called once,
-   * before any other method.
-   */
+  /** Opens and returns all stored shards, even damaged ones. Call it once, before all else. */
   async start(): Promise<readonly RecoveredShard[]> {
     assert(this.#replicas.size === 0, "the groups start before any replica is open");
     const recovered = await this.#parts.options.store.recover();
@@ -182,14 +179,9 @@ export class MultiRaft {
    */
   read(shard: ShardId, done: ReadDone): GroupRefusal | null {
     const replica = this.#replicas.get(shard);
-    if (
-      replica === undefined ||
-      replica.isOutOfService ||
-      replica.halt !== null ||
-      this.#state.isHeld ||
-      this.#state.isStopped
-    ) {
-      return this.#state.isStopped ? "stopped" : "no_replica";
+    const { isHeld, isStopped } = this.#state;
+    if (!replica || replica.isOutOfService || replica.halt !== null || isHeld || isStopped) {
+      return isStopped ? "stopped" : "no_replica";
     }
     if (!replica.read(done)) {
       return "overloaded";

@@ -90,12 +90,7 @@ export function buildGroupParts(options: MultiRaftOptions, state: GroupsState): 
   return parts;
 }
 
-function partsForLinks(
-  base: BaseParts,
-): Pick<
-  GroupParts,
-  "links" | "heartbeats" | "distances" | "peerView" | "forwarding" | "freshness" | "narrowRounds"
-> {
+function partsForLinks(base: BaseParts) {
   const { options, peers, turn, silence } = base;
   const links = new QuietLinks({
     ...base,
@@ -129,9 +124,7 @@ function partsForLinks(
   };
 }
 
-function partsForLogs(
-  base: BaseParts,
-): Pick<GroupParts, "catchUp" | "trimmer" | "keeper" | "snapshots"> {
+function partsForLogs(base: BaseParts) {
   const { options, state, peers, byShard, silence, idleGroups, mark, replica } = base;
   const writtenBytes = (): number => writtenBytesOf(byShard.values());
   const isInContact = (id: NodeId): boolean => peers.isConnected(id) && !silence.wasSilent(id);
@@ -157,10 +150,8 @@ function partsForLogs(
   };
 }
 
-function partsForMembers(
-  base: BaseParts,
-  { heartbeats, peerView }: Pick<GroupParts, "heartbeats" | "peerView">,
-): Pick<GroupParts, "handOvers" | "members" | "digests"> {
+function partsForMembers(base: BaseParts, links: ReturnType<typeof partsForLinks>) {
+  const { heartbeats, peerView } = links;
   const { turn, hosted, idleGroups } = base;
   const handOvers = new HandOvers(base, (replica) => idleGroups.resumeTicks(replica));
   return {

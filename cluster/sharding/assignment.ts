@@ -5,10 +5,7 @@ import { assert } from "../assert.ts";
  * place. Items, places and zones are numbered from 0.
  */
 export interface AssignmentProblem {
-  /**
-   * Number of different places that each item needs. It must not exceed the number of places that
-   * the item may use.
-   */
+  /** Number of different places that each item needs. At most as many as it may use. */
   readonly copies: readonly number[];
   /** The zone of each place. */
   readonly zones: readonly number[];

@@ -68,10 +68,7 @@ export interface NodeRecord {
   readonly zone: string;
   /** Machine of the node. Absent if it has the name of the node; see `machineOf`. */
   readonly machine?: string;
-  /**
-   * Random id of the node's data directory. A node that lost its directory gets a new id and counts
-   * as a new member.
-   */
+  /** Random id of the node's data directory. With a new directory, it counts as a new member. */
   readonly instanceId: string;
   readonly state: NodeState;
   /** Present if the node is a reader (readers.ts). Absent if the node can hold votes. */

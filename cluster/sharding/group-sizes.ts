@@ -2,10 +2,10 @@ import { metaShard, type NodeId, type ShardId } from "../types.ts";
 import type { Sliced } from "./arc-plan.ts";
 import type { PlacedMap } from "./balance-plan.ts";
 import type { ShardRecord, ShardReplicas } from "./cluster-map.ts";
-import type { ReplicaMove } from "./reconfiguration.ts";
 import { Machines } from "./machines.ts";
 import { metaVotersMax } from "./placement.ts";
 import { votingNodes } from "./readers.ts";
+import type { ReplicaMove } from "./reconfiguration.ts";
 import { NodeChooser } from "./replacement.ts";
 import { hasKeys, isUnfilled } from "./shard-changes.ts";
 

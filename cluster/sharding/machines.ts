@@ -48,11 +48,7 @@ export class Machines {
   /** The number of nodes with each rank. */
   readonly #rankSizes: number[] = [];
 
-  constructor({
-    nodes,
-  }: {
-    readonly nodes: readonly Pick<NodeRecord, "id" | "machine" | "role">[];
-  }) {
+  constructor({ nodes }: { nodes: readonly Pick<NodeRecord, "id" | "machine" | "role">[] }) {
     // Shorter ids come first, so that n1.10 follows n1.9.
     const voting = nodes
       .filter((node) => !isReader(node))

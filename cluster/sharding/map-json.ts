@@ -31,7 +31,12 @@ export function encodeMap(map: ClusterMap): Uint8Array {
   });
   const shards = map.shards.map((shard) => {
     const { id, voters, learners, weight, lastMove, retired, bornOn } = shard;
-    const life = { lastMove, retired, bornOn, namespace: inOrder(shard.namespace) };
+    const life = {
+      lastMove,
+      retired,
+      bornOn,
+      namespace: shard.namespace && inOrder(shard.namespace),
+    };
     const start = JSON.stringify({ id, voters, learners, weight, ...life });
     return `${start.slice(0, -1)},"tokens":${tokensJson(shard.tokens)}}`;
   });
@@ -56,18 +61,11 @@ export function encodeMap(map: ClusterMap): Uint8Array {
   return new TextEncoder().encode(text);
 }
 
-function inOrder(namespace: NamespaceRecord | undefined): NamespaceRecord | undefined {
-  if (namespace === undefined) {
-    return undefined;
-  }
-  const { name, quotaBytes, historyMs, isOpen, hasLoad } = namespace;
+function inOrder({ name, quotaBytes, historyMs, isOpen, hasLoad }: NamespaceRecord) {
   return { name, quotaBytes, historyMs, isOpen, hasLoad };
 }
 
-/**
- * Cache for the JSON of each list of tokens. Tokens are the largest part of a map, and most changes
- * leave them as they are.
- */
+/** Caches the JSON of tokens, because they are most of a map, and rarely change. */
 const tokenTexts = new WeakMap<readonly number[], string>();
 
 function tokensJson(tokens: readonly number[]): string {

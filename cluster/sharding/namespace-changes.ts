@@ -8,10 +8,8 @@ import { firstNamespaceShard, type NamespaceRecord } from "./namespaces.ts";
 export type NamespaceShardRecord = ShardRecord & { readonly namespace: NamespaceRecord };
 
 /** Returns all namespaces, oldest first, even those that are not open yet. */
-export function namespacesOf({
-  shards,
-}: Pick<ClusterMap, "shards">): readonly NamespaceShardRecord[] {
-  return shards.filter((shard): shard is NamespaceShardRecord => shard.namespace !== undefined);
+export function namespacesOf(map: Pick<ClusterMap, "shards">): readonly NamespaceShardRecord[] {
+  return map.shards.filter((it): it is NamespaceShardRecord => it.namespace !== undefined);
 }
 
 /** Returns the namespace with this name, open or not. */

@@ -1,5 +1,4 @@
-import { metaShard } from "../types.ts";
-import type { NodeId } from "../types.ts";
+import { metaShard, type NodeId } from "../types.ts";
 import { assign } from "./assignment.ts";
 import type { ClusterMap, NodeRecord, ShardRecord, ShardReplicas } from "./cluster-map.ts";
 import { wholeLanes } from "./lanes.ts";

@@ -1,8 +1,8 @@
 import { hasFeature } from "../feature-level.ts";
 import type { ClusterMap } from "./cluster-map.ts";
-import { isActive, isRingChange, type Reconfiguration } from "./reconfiguration.ts";
 import { mapLimits } from "./map-check.ts";
 import { votingNodes } from "./readers.ts";
+import { isActive, isRingChange, type Reconfiguration } from "./reconfiguration.ts";
 import { hasKeys, isDataShard } from "./shard-changes.ts";
 
 /** The advice to add shards. */

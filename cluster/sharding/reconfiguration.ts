@@ -34,10 +34,7 @@ export type MoveState = "planned" | "moving" | "done" | "dropped";
 /** A planned move with its state. */
 export interface TrackedMove extends ReplicaMove {
   readonly state: MoveState;
-  /**
-   * Reason why the move does not progress, and what the operator can do. Null if it progresses or
-   * has ended.
-   */
+  /** Why the move is stuck, and what the operator can do. Null if it progresses or has ended. */
   readonly waiting: string | null;
 }
 
@@ -125,10 +122,7 @@ export interface Reconfiguration {
   readonly step: number;
   /** The exact plan. It is stored before the first move begins. */
   readonly moves: readonly TrackedMove[];
-  /**
-   * Reason why the whole reconfiguration makes no progress, and what the operator can do. Null if
-   * it progresses.
-   */
+  /** Why the whole reconfiguration is stuck, and what the operator can do. Otherwise null. */
   readonly waiting: string | null;
   /** Present if the kind is `add_shards` or `remove_shard`. */
   readonly ring?: RingWork;

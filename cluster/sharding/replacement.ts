@@ -1,8 +1,8 @@
 import { metaShard, type NodeId, type ShardId } from "../types.ts";
 import type { ClusterMap, NodeRecord, ShardRecord, ShardReplicas } from "./cluster-map.ts";
-import type { ReplicaMove } from "./reconfiguration.ts";
 import { Machines } from "./machines.ts";
 import { votingNodes } from "./readers.ts";
+import type { ReplicaMove } from "./reconfiguration.ts";
 
 /** The moves that free a node of its replicas, and the shards that have to wait. */
 export interface LeavingPlan {

@@ -7,10 +7,7 @@ export const circle = 2 ** 32;
 /** The fields of a shard that decide which part of the ring it owns. */
 export interface TokenOwner {
   readonly id: ShardId;
-  /**
-   * Share of the key space, relative to other shards. A shard of weight 2 gets twice as many keys
-   * as a shard of weight 1.
-   */
+  /** Relative share of the key space. Weight 2 gives twice as many keys as weight 1. */
   readonly weight: number;
   /**
    * Positions of the shard's tokens on the circle, ascending. Each token owns an arc: the positions
@@ -66,10 +63,7 @@ function evenArcs(count: number): Arc[] {
   return Array.from({ length: count }, (_, index) => ({ from: edge(index), to: edge(index + 1) }));
 }
 
-/**
- * Cuts `count` arcs off existing shards, the donors. Together, the arcs are the fair share of a new
- * shard with this weight.
- */
+/** Cuts `count` arcs off the donors. Together, they are the fair share for this weight. */
 function takeArcs(donors: readonly Donor[], weight: number, count: number): Arc[] {
   const weights = donors.reduce((sum, donor) => sum + donor.weight, weight);
   let need = Math.floor((circle * weight) / weights);

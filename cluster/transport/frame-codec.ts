@@ -18,7 +18,16 @@ import {
   type MessageRoute,
   type WireShardMessage,
 } from "./message-codec.ts";
-import { required, toBytes, toNodeId, toNumber, WireError, wireType, type Uint64 } from "./wire.ts";
+import {
+  type Decoded,
+  required,
+  toBytes,
+  toNodeId,
+  toNumber,
+  WireError,
+  wireType,
+  type Uint64,
+} from "./wire.ts";
 
 /** Last message of a stream, called a goodbye. It says why the sender ends the stream. */
 export interface Close {
@@ -64,19 +73,16 @@ interface WireRequest extends Omit<ForwardRequest, "id" | "kind" | "epoch"> {
   readonly count: number;
 }
 
-interface WireResponse {
-  readonly id: Uint64;
+interface WireResponse extends Decoded<Pick<ForwardResponse, "id" | "revision" | "payload">> {
   readonly status: number;
-  readonly payload: Uint8Array;
   readonly leader: string | null;
-  readonly revision: Uint64;
   readonly stalenessMs: number;
 }
 
 interface WireLeadership {
   readonly shard: ShardId;
   readonly term: Uint64;
-  readonly halt: (Omit<Halt, "index"> & { readonly index: Uint64 }) | null;
+  readonly halt: Decoded<Halt> | null;
 }
 
 interface WireDigest extends Omit<ShardDigest, "index"> {

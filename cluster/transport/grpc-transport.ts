@@ -71,10 +71,7 @@ export interface GrpcTransportOptions {
   readonly limits?: Partial<TransportLimits>;
 }
 
-/**
- * Transport over gRPC. Two nodes share one stream for everything but snapshots, which have their
- * own connections.
- */
+/** Transport over gRPC. Two nodes share one stream; only snapshots use other connections. */
 export class GrpcTransport implements Transport {
   readonly #options: GrpcTransportOptions;
   readonly #limits: TransportLimits;

@@ -20,10 +20,7 @@ export const defaultLimits = {
    */
   windowBytes: 4 * MiB,
   snapshotChunkBytesMax: 256 * KiB,
-  /**
-   * Maximum number of snapshots received at the same time. Further snapshots are refused, and their
-   * senders try again later.
-   */
+  /** Maximum number of snapshots received at once. The senders of further ones retry later. */
   snapshotReceivesMax: 2,
   /** Time without progress after which the sender or the receiver aborts a snapshot. */
   snapshotStallMs: 30_000,

@@ -490,10 +490,7 @@ export class PeerLink {
     }
   }
 
-  /**
-   * Reports each kind of evidence at most once per broken connection. `gone` may follow `lost`, but
-   * not the other way round.
-   */
+  /** Reports each kind of evidence once per broken connection, and no `lost` after `gone`. */
   #report(evidence: UnreachableEvidence): void {
     const outage = this.#outage;
     if (outage === null || outage.reported === "gone" || outage.reported === evidence) {

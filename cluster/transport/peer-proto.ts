@@ -8,6 +8,7 @@ import type {
   HelloResponse,
   FoundingProposal,
   Watermark,
+  RecordedInstance,
   SnapshotHeader,
 } from "../multiraft/interfaces/transport.ts";
 import { type NodeId, ShardId } from "../types.ts";
@@ -70,13 +71,7 @@ interface WireHelloResponse {
   readonly identity: WireIdentity | null;
   readonly accepted: Decoded<FoundingProposal> | null;
   readonly objection: string | null;
-  readonly record: {
-    readonly epoch: Uint64;
-    readonly featureLevel: number;
-    readonly instanceId: string;
-    readonly isConnected: boolean;
-    readonly isReachable: boolean;
-  } | null;
+  readonly record: (Omit<RecordedInstance, "epoch"> & { epoch: Uint64; instanceId: string }) | null;
   readonly members: TextsByNode;
   readonly recordedAs: string | null;
   readonly leftBehind: readonly string[];
@@ -84,17 +79,16 @@ interface WireHelloResponse {
   readonly copy: Uint8Array;
 }
 
+interface WireSnapshotHeader extends Record<"term" | "epoch" | "offset", Uint64> {
+  readonly shard: ShardId;
+  readonly snapshot: WireSnapshot | null;
+  readonly asksOffset: boolean;
+  readonly termStarts: readonly Decoded<TermStart>[];
+}
+
 interface WireChunk {
   readonly part: SnapshotPart["type"] | undefined;
-  readonly header: {
-    readonly shard: ShardId;
-    readonly term: Uint64;
-    readonly snapshot: WireSnapshot | null;
-    readonly epoch: Uint64;
-    readonly offset: Uint64;
-    readonly asksOffset: boolean;
-    readonly termStarts: readonly Decoded<TermStart>[];
-  } | null;
+  readonly header: WireSnapshotHeader | null;
   readonly data: Uint8Array;
 }
 

@@ -76,10 +76,7 @@ export class PeerStream {
     return true;
   }
 
-  /**
-   * Sends a goodbye and ends the stream. Resolves when the peer has ended it too, or after
-   * `closeMs`. Idempotent.
-   */
+  /** Sends a goodbye, and waits up to `closeMs` for the peer to end the stream. Idempotent. */
   async close(close: Close): Promise<void> {
     if (this.#isOpen) {
       this.#isOpen = false;

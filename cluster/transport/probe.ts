@@ -87,10 +87,7 @@ export function probe(
   return promise;
 }
 
-/**
- * Begins a TLS handshake, because a TLS server does not speak first. Any reaction to it proves that
- * a process answers.
- */
+/** Begins a TLS handshake, because a TLS server never speaks first. Any reaction counts. */
 function shakeHands(
   socket: Socket,
   { certificate }: TlsPolicy,

@@ -2,10 +2,11 @@ import { createReadStream } from "node:fs";
 import { stat } from "node:fs/promises";
 import { basename, dirname } from "node:path";
 import { buffer } from "node:stream/consumers";
-import { fileHeadBytes, fileKindOf } from "../../cluster/diagnosis/file-kind.ts";
+import { fileHeadBytes, fileKindOf, shellWord } from "../../cluster/diagnosis/file-kind.ts";
 import { type Inventory, takeInventory } from "./archive/inventory.ts";
 import { isBelowFile, isLeftover } from "./files/catalog.ts";
 import { manifestFile } from "./files/manifest.ts";
+import { readPast } from "./targets/chunk-queue.ts";
 import { pathOf, type TargetListing, type Target } from "./targets/target.ts";
 
 /** Number of folders that a message names. */
@@ -91,14 +92,9 @@ export async function explainNoFolder(target: Target, signal?: AbortSignal): Pro
 /** Returns the first bytes of a target that is a file. Rejects if it is none. */
 async function firstBytesOf(target: Target, signal?: AbortSignal): Promise<Uint8Array> {
   if (target.name.startsWith("s3://")) {
-    const chunks: Uint8Array[] = [];
-    for await (const chunk of target.above()?.read(basename(target.name), signal) ?? []) {
-      chunks.push(chunk);
-      if (Buffer.concat(chunks).length >= fileHeadBytes) {
-        break;
-      }
-    }
-    return chunks.length > 0 ? Buffer.concat(chunks) : Promise.reject(new Error("no such object"));
+    const chunks = target.above()?.read(basename(target.name), signal);
+    const head = chunks && (await readPast(chunks, fileHeadBytes - 1));
+    return head?.length ? head : Promise.reject(new Error("no such object"));
   }
   const stats = await stat(target.name);
   // Reading a pipe could wait for ever.
@@ -122,9 +118,4 @@ export function suggestions({ backups, suggested }: Inventory, show: ShowTarget)
     return [...lines, "Some backups there cannot be read, so their keys and times are unknown."];
   }
   return lines.length > 0 ? lines : ["No complete backup there has any key."];
-}
-
-/** Returns a path as one argument of a command in a shell. */
-export function shellWord(path: string): string {
-  return /^[\w./@:+=-]+$/.test(path) ? path : `'${path.replaceAll("'", "'\\''")}'`;
 }

@@ -1,4 +1,4 @@
-import type { EntryRange, LongLog } from "../../cluster/multiraft/interfaces/long-log.ts";
+import type { EntryRange, LongLog } from "../../cluster/multiraft/interfaces/store.ts";
 import type { OldEntries } from "../../cluster/raft/ready.ts";
 import type { ShardId } from "../../cluster/types.ts";
 import { type Database, pairsOf } from "../disk/database.ts";

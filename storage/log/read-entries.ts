@@ -1,4 +1,4 @@
-import type { EntryRange } from "../../cluster/multiraft/interfaces/long-log.ts";
+import type { EntryRange } from "../../cluster/multiraft/interfaces/store.ts";
 import type { OldEntries } from "../../cluster/raft/ready.ts";
 import type { Entry, ShardId, Term } from "../../cluster/types.ts";
 import type { FoundChanges } from "./journal.ts";

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
-import { describe, test } from "node:test";
 import fc from "fast-check";
-import { type BalanceOptions, planBalance } from "../../cluster/sharding/balance.ts";
+import { describe, test } from "node:test";
+import { type BalanceOptions, planBalance } from "../../cluster/sharding/balance-plan.ts";
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
 import type { ReplicaMove } from "../../cluster/sharding/reconfiguration.ts";
 import { planPlacement } from "../../cluster/sharding/placement.ts";

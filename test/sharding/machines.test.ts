@@ -1,8 +1,8 @@
 import assert from "node:assert/strict";
-import { describe, test } from "node:test";
 import fc from "fast-check";
+import { describe, test } from "node:test";
 import { newestFeatureLevel } from "../../cluster/feature-level.ts";
-import { planBalance } from "../../cluster/sharding/balance.ts";
+import { planBalance } from "../../cluster/sharding/balance-plan.ts";
 import { banLost } from "../../cluster/sharding/ban.ts";
 import type { ClusterMap, NodeRecord, NodeState } from "../../cluster/sharding/cluster-map.ts";
 import { planResize } from "../../cluster/sharding/group-sizes.ts";

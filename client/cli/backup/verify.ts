@@ -8,8 +8,8 @@ import {
   listSegmentPage,
   readHead,
 } from "../../../storage/backup/archive/chains.ts";
-import { openSegment } from "../../../storage/backup/continuous/open-segment.ts";
 import {
+  openSegment,
   batchesOf,
   checkSuccessor,
   numbersOf,

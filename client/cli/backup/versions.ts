@@ -3,6 +3,7 @@ import {
   numbersOf,
   outlineOf,
   readSegments,
+  segmentsOf,
 } from "../../../storage/backup/continuous/read-segments.ts";
 import {
   type BaseBackup,
@@ -23,7 +24,6 @@ import {
   revisionOf,
   scanArchive,
 } from "../../../storage/backup/archive/archive.ts";
-import { segmentsOf } from "../../../storage/backup/continuous/open-segment.ts";
 import { openTarget } from "../../../storage/backup/targets/open-target.ts";
 import { readBackup } from "../../../storage/backup/read.ts";
 import type { BackupRecord } from "../../../storage/backup/records/records.ts";

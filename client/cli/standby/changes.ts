@@ -6,8 +6,10 @@
 import { namespaceHeadOf } from "../../../storage/backup/continuous/fold.ts";
 import { KeyMarks } from "../../../storage/backup/continuous/key-marks.ts";
 import { LastChanges } from "../../../storage/backup/continuous/last-changes.ts";
-import type { SegmentRange } from "../../../storage/backup/continuous/open-segment.ts";
-import type { SegmentOutline } from "../../../storage/backup/continuous/read-segments.ts";
+import type {
+  SegmentRange,
+  SegmentOutline,
+} from "../../../storage/backup/continuous/read-segments.ts";
 import { noRecords } from "../../../storage/backup/records/counts.ts";
 import { digestOfRecord } from "../../../storage/backup/records/digests.ts";
 import { storedBytesOf } from "../../../storage/backup/files/manifest.ts";

@@ -20,17 +20,17 @@ import {
   segmentTarget,
 } from "../../../storage/backup/archive/chains.ts";
 import { nextStep, type ReplicationStep } from "../../../storage/backup/continuous/next-step.ts";
-import { openSegment } from "../../../storage/backup/continuous/open-segment.ts";
+import {
+  openSegment,
+  batchesOf,
+  checkSuccessor,
+  outlineOf,
+} from "../../../storage/backup/continuous/read-segments.ts";
 import {
   backupsOfUnknownDescent,
   newestPoint,
   type RestorePoint,
 } from "../../../storage/backup/continuous/points.ts";
-import {
-  batchesOf,
-  checkSuccessor,
-  outlineOf,
-} from "../../../storage/backup/continuous/read-segments.ts";
 import type { BackupKey } from "../../../storage/backup/files/encryption.ts";
 import {
   ArchiveRefusal,

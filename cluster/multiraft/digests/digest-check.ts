@@ -52,10 +52,7 @@ export class DigestCheck {
     this.#compareIn = host.options.limits.compareTicks;
   }
 
-  /**
-   * Advances time. Leaders start comparisons, and replicas with a wrong state are put into
-   * quarantine. Called between turns.
-   */
+  /** Starts comparisons, and quarantines replicas with a wrong state. Called between turns. */
   tick(elapsedTicks: number): void {
     this.#retireWrongReplicas(elapsedTicks);
     for (const replica of this.#host.replicas()) {

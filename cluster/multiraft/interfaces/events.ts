@@ -5,10 +5,7 @@ import type { ForwardRequest, ForwardResponse, Leadership } from "./transport.ts
 
 /** Events for the owner of the groups. Handlers are called synchronously and must not throw. */
 export interface MultiRaftEvents {
-  /**
-   * Called when the store has failed or an invariant is broken. Nothing more is acknowledged, and
-   * the process must stop.
-   */
+  /** Called when the store fails or an invariant breaks. The groups stop; the process must end. */
   onFatal(error: Error): void;
   onLeaderChange(shard: ShardId, leader: NodeId | null, term: number): void;
   /** Called when another node says which shards it leads. This node may have no replica of them. */

@@ -9,9 +9,8 @@ import {
 } from "../../types.ts";
 import type { MultiRaftEvents } from "./events.ts";
 import type { LeaderLoad } from "./load.ts";
-import type { LongLog } from "./long-log.ts";
 import type { OpenStateMachine } from "./state-machine.ts";
-import type { LogStore, RecoveredShard } from "./store.ts";
+import type { LongLog, LogStore, RecoveredShard } from "./store.ts";
 import type { TermStore } from "./term-history.ts";
 import type { Transport } from "./transport.ts";
 
@@ -60,10 +59,7 @@ export interface MultiRaftOptions {
    * called for each write to disk.
    */
   readonly loadOf: (node: NodeId) => LeaderLoad | null;
-  /**
-   * Returns whether this node reports changes of the states: to a watch, to a request that waits
-   * for a lock, or to a trace.
-   */
+  /** Returns whether a watch, a wait for a lock or a trace on this node needs the changes. */
   readonly isWatched: () => boolean;
   /** Returns whether a watch or a wait needs the next change of a shard from this node. */
   readonly isAwaited: (shard: ShardId) => boolean;
@@ -159,10 +155,7 @@ export interface NewReplica {
   readonly shard: ShardId;
   readonly configuration: Configuration;
   readonly isQuarantined: boolean;
-  /**
-   * Term of the old replica if the new replica replaces one. The new replica then does not follow a
-   * leader of an older term.
-   */
+  /** Term of the replica that this one replaces, if any. It follows no leader of an older term. */
   readonly term?: Term;
   /** Whether this is the first member of a new group, on which no other member relies. */
   readonly isFirst?: boolean;

@@ -118,10 +118,7 @@ export interface AppliedResult {
   encode(): Uint8Array;
 }
 
-/**
- * Reads the data of a snapshot, which includes its version and checksums. Backups have the same
- * format.
- */
+/** Reads a snapshot, with its version and checksums. Backups have the same format. */
 export interface SnapshotReader {
   readonly metadata: SnapshotMetadata;
   /** Returns the data from byte `offset` on, in chunks of at most `chunkBytesMax` bytes. */

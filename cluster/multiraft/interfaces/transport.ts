@@ -101,10 +101,7 @@ export interface Hello {
   readonly clusterId: string | null;
   /** Instance ids of the cluster's founders, by node id. Empty before the cluster exists. */
   readonly founders: ReadonlyMap<NodeId, string>;
-  /**
-   * Number that grows each time that a process starts on this data directory. Frames of an earlier
-   * process are refused.
-   */
+  /** Counts the starts on this data directory. Frames of an earlier process are refused. */
   readonly incarnation: number;
   readonly peerAddress: string;
   readonly httpAddress: string;
@@ -204,10 +201,7 @@ export interface HelloResponse {
 
 /** First map of a new cluster, which one node proposes to the others. */
 export interface FoundingProposal {
-  /**
-   * Number of the proposal. A node that has accepted a proposal accepts a different one only if its
-   * number is larger.
-   */
+  /** Number of the proposal. A node replaces an accepted proposal only by a higher one. */
   readonly attempt: number;
   /** The encoded cluster map. */
   readonly map: Uint8Array;

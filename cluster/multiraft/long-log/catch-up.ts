@@ -3,8 +3,8 @@ import type { AppendEntries } from "../../raft/message.ts";
 import type { Raft } from "../../raft/raft.ts";
 import type { WantedEntries } from "../../raft/ready.ts";
 import { type Entry, type NodeId, LogIndex, metaShard } from "../../types.ts";
-import type { LongLog } from "../interfaces/long-log.ts";
 import type { MultiRaftOptions } from "../interfaces/options.ts";
+import type { LongLog } from "../interfaces/store.ts";
 import type { Replica } from "../replica/replica.ts";
 import { catchUpGain, pauseAfterChunk } from "../snapshots/pace.ts";
 

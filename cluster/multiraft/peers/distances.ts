@@ -39,19 +39,13 @@ export class Distances {
     if (roundTripMs === null) {
       return;
     }
-    const known = this.#peers.get(peer);
+    let known = this.#peers.get(peer);
     if (known === undefined) {
-      this.#peers.set(peer, {
-        count: 1,
-        presentMs: roundTripMs,
-        lastMs: Infinity,
-        bytes: 0,
-        isDoubtful: false,
-      });
-    } else {
-      known.count += 1;
-      known.presentMs = Math.min(known.presentMs, roundTripMs);
+      known = { count: 0, presentMs: Infinity, lastMs: Infinity, bytes: 0, isDoubtful: false };
+      this.#peers.set(peer, known);
     }
+    known.count += 1;
+    known.presentMs = Math.min(known.presentMs, roundTripMs);
   }
 
   /**

@@ -7,24 +7,24 @@ import type { SilentPeers } from "./silent-peers.ts";
 /** Tells whether other nodes can be reached, how soon they answer, and whether they have space. */
 export class PeerView {
   readonly #host: GroupsHost;
-  readonly #peers: GroupsHost["peers"];
+
   readonly #silence: SilentPeers;
   readonly #distances: Distances;
 
   constructor(host: GroupsHost, silence: SilentPeers, distances: Distances) {
     this.#host = host;
-    this.#peers = host.peers;
+
     this.#silence = silence;
     this.#distances = distances;
   }
 
   isConnected(peer: NodeId): boolean {
-    return this.#peers.isConnected(peer);
+    return this.#host.peers.isConnected(peer);
   }
 
   /** Returns whether the peer is connected, and has not fallen silent. */
   isReachable(peer: NodeId): boolean {
-    return this.#peers.isConnected(peer) && !this.#silence.isSilent(peer);
+    return this.#host.peers.isConnected(peer) && !this.#silence.isSilent(peer);
   }
 
   /**
@@ -40,7 +40,7 @@ export class PeerView {
 
   /** Returns whether this node is stopping and each of these peers is stopping or disconnected. */
   areAllLeaving(peers: readonly NodeId[]): boolean {
-    return this.#host.state.isStopping && this.#peers.areAllLeaving(peers);
+    return this.#host.state.isStopping && this.#host.peers.areAllLeaving(peers);
   }
 
   /**
@@ -65,6 +65,6 @@ export class PeerView {
 
   /** Returns the time after which a peer's answer is overdue: a few of its usual round trips. */
   patienceMs(peer: NodeId): number {
-    return this.#peers.patienceMs(peer);
+    return this.#host.peers.patienceMs(peer);
   }
 }

@@ -53,13 +53,8 @@ export class Peers {
     const wanted = new Set(peers);
     for (const id of this.#lastHeardTick.keys()) {
       if (!wanted.has(id)) {
-        this.#lastHeardTick.delete(id);
-        this.#connected.delete(id);
-        this.#epochs.delete(id);
-        this.#stopping.delete(id);
-        this.#low.delete(id);
-        this.#roundTrips.delete(id);
-        this.#usualMs.delete(id);
+        const maps = [this.#lastHeardTick, this.#epochs, this.#roundTrips, this.#usualMs];
+        [...maps, this.#connected, this.#stopping, this.#low].forEach((each) => each.delete(id));
       }
     }
     for (const id of peers) {

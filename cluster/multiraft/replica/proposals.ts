@@ -159,10 +159,8 @@ export class Proposals {
     });
     this.#queue = waiting;
     this.#queuedBytes -= overdue.reduce((sum, { command }) => sum + command.length, 0);
-    this.refuse(
-      "overloaded",
-      overdue.map(({ done }) => done),
-    );
+    const callbacks = overdue.map(({ done }) => done);
+    this.refuse("overloaded", callbacks);
   }
 
   /** Refuses the queued commands that have one of these callbacks. */

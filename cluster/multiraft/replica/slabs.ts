@@ -1,8 +1,5 @@
 const slabBytes = 64 * 1024;
-/**
- * Size from which a copy gets a buffer of its own. Large copies would waste the space that remains
- * at the end of a slab.
- */
+/** Size from which a copy gets a buffer of its own, because it could waste the end of a slab. */
 const ownBytesMin = 8 * 1024;
 /** Size from which bytes may stay in the buffer in which they have arrived. */
 export const uncopiedBytesMin = 4 * 1024;
@@ -53,8 +50,5 @@ export function mayKeepFrame(frameBytes: number, allBytes: number, shardBytes: n
   return 8 * allBytes >= 7 * frameBytes && 4 * shardBytes >= frameBytes;
 }
 
-/**
- * Keeps the payloads of log entries. With views of all received frames, logs would take two and a
- * half times their size.
- */
+/** Copies the payloads of log entries. Views of frames would make logs 2.5 times as large. */
 export const payloadSlabs = new Slabs();

@@ -66,10 +66,7 @@ export class StateComparison {
     return this.#wantedIndex;
   }
 
-  /**
-   * Returns whether the leader should ask for digests at `index`. Returns false if all members are
-   * known to agree there.
-   */
+  /** Returns whether to ask for digests at `index`: false if all members are known to agree. */
   isDue(index: LogIndex, members: readonly NodeId[]): boolean {
     const digests = this.#rounds.get(index)?.digests;
     const areHeard = members.every((member) => digests?.has(member));
@@ -214,10 +211,7 @@ function find(round: Round, voters: readonly NodeId[]): readonly StateDifference
 
 type Verdict = Pick<StateDifference, "type" | "odd">;
 
-/**
- * Compares the digests of the voters. Returns null if no majority agrees yet and some voters have
- * not reported.
- */
+/** Compares the voters' digests. Returns null while no majority agrees and some are missing. */
 function judge(digests: ReadonlyMap<NodeId, string>, voters: readonly NodeId[]): Verdict | null {
   const counts = new Map<string, number>();
   for (const voter of voters) {

@@ -63,10 +63,7 @@ export class LogHolds {
     };
   }
 
-  /**
-   * Ends the holds that are no longer needed. If too much is held, also ends the largest ones. Call
-   * this at every tick.
-   */
+  /** Ends needless holds, and the largest ones if too much is held. Call this at every tick. */
   check(): void {
     for (const receiver of [...this.#receivers].sort((a, b) => b.hold.bytes() - a.hold.bytes())) {
       if (!this.#isNeeded(receiver)) {

@@ -7,12 +7,6 @@ import type { SnapshotHost } from "./host.ts";
 import { resumeMs } from "./interrupted.ts";
 import type { LogHolds } from "./log-holds.ts";
 
-/** The parts of `SnapshotTransfers` that an outgoing snapshot reports to. */
-interface Sender {
-  readonly holds: LogHolds;
-  readonly progress: CopyProgress;
-}
-
 /**
  * A snapshot on its way to one member. It outlives a broken connection: until `end`, it holds the
  * state that it was made of, and the log entries after it.
@@ -31,7 +25,12 @@ export class OutgoingSnapshot {
   #advancedMs: number;
   #isUnreadable = false;
 
-  constructor(host: SnapshotHost, sender: Sender, replica: Replica, to: NodeId) {
+  constructor(
+    host: SnapshotHost,
+    sender: { readonly holds: LogHolds; readonly progress: CopyProgress },
+    replica: Replica,
+    to: NodeId,
+  ) {
     this.replica = replica;
     this.to = to;
     this.#host = host;

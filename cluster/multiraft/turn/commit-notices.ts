@@ -101,8 +101,5 @@ export class CommitNotices {
   }
 }
 
-/**
- * Maximum delay of a notice. It is longer than a turn takes under load, so another frame is likely
- * to be sent meanwhile.
- */
+/** Maximum delay of a notice. Under load, another frame is usually sent within this time. */
 const delayMs = 5;

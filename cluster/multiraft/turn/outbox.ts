@@ -18,10 +18,7 @@ interface PeerBox {
   digests: ShardDigest[];
   leads: readonly Leadership[];
   suspects: readonly NodeId[];
-  /**
-   * Whether the next flush sends a frame even if it has no messages, requests and responses. An
-   * empty frame is a heartbeat.
-   */
+  /** Whether the next flush sends a frame even if it is empty, as a heartbeat. */
   isDue: boolean;
   /** `sentMs` of the peer's newest frame, and the time at which that frame arrived. */
   echo: { readonly sentMs: number; readonly arrivedMs: number } | null;
@@ -37,10 +34,7 @@ export interface FrameHeader {
   readonly turn: number;
 }
 
-/**
- * Collects messages for each peer. A flush sends them in one frame per peer, no matter how many
- * shards they belong to.
- */
+/** Collects the messages of all shards. A flush sends them in one frame per peer. */
 export class Outbox {
   /** See `Frame.needsLongLog`. */
   needsLongLog = false;

@@ -1,7 +1,7 @@
 import { newestFeatureLevel } from "../../../cluster/feature-level.ts";
 import { changeMap, foundingMap } from "../../../cluster/sharding/map-change.ts";
 import { chooseArcs, ownersOf, type Sliced } from "../../../cluster/sharding/arc-plan.ts";
-import { planBalance } from "../../../cluster/sharding/balance.ts";
+import { planBalance } from "../../../cluster/sharding/balance-plan.ts";
 import type { ClusterMap, ShardRecord } from "../../../cluster/sharding/cluster-map.ts";
 import { hash32 } from "../../../cluster/sharding/hash.ts";
 import { planLeaving } from "../../../cluster/sharding/replacement.ts";

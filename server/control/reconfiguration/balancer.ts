@@ -1,5 +1,5 @@
 import { hasFeature } from "../../../cluster/feature-level.ts";
-import { planBalance } from "../../../cluster/sharding/balance.ts";
+import { planBalance } from "../../../cluster/sharding/balance-plan.ts";
 import type { ClusterMap, ShardRecord } from "../../../cluster/sharding/cluster-map.ts";
 import {
   isActive,

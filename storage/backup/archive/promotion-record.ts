@@ -8,6 +8,7 @@ import {
   isRefusedFile,
   refusedFileOrThrow,
 } from "../targets/backup-error.ts";
+import { readPast } from "../targets/chunk-queue.ts";
 import { pathOf, type Target } from "../targets/target.ts";
 import { branchOf, mapConcurrently } from "./archive.ts";
 import { shortIdLength, listChains, readHead, type ChainReadOptions } from "./chains.ts";
@@ -182,14 +183,8 @@ export async function readPromotionFiles(
 }
 
 async function readFile(target: Target, file: string, signal: AbortSignal): Promise<Buffer | null> {
-  const chunks: Uint8Array[] = [];
   try {
-    for await (const chunk of target.read(file, signal)) {
-      chunks.push(chunk);
-      if (Buffer.concat(chunks).length > bytesMax) {
-        break;
-      }
-    }
+    return await readPast(target.read(file, signal), bytesMax);
   } catch (error) {
     // S3 refuses a missing object if the right to list has a condition.
     const isUnlisted = async () => (await target.list(signal))?.files.includes(file) !== true;
@@ -198,7 +193,6 @@ async function readFile(target: Target, file: string, signal: AbortSignal): Prom
     }
     throw error;
   }
-  return Buffer.concat(chunks);
 }
 
 /**

@@ -3,8 +3,8 @@ import type { BackupKey } from "../files/encryption.ts";
 import { type Backup, readBackup } from "../read.ts";
 import { BackupError, isRefusedFile } from "../targets/backup-error.ts";
 import { foldBackup } from "./fold.ts";
-import { segmentsOf } from "./open-segment.ts";
 import type { RestorePoint } from "./points.ts";
+import { segmentsOf } from "./read-segments.ts";
 
 /** Receives the progress of `foldPoint`. */
 export interface FoldHooks {

@@ -20,8 +20,7 @@ import {
   LastChanges,
   answersSection,
 } from "./last-changes.ts";
-import type { SegmentRange } from "./open-segment.ts";
-import { batchesOf } from "./read-segments.ts";
+import { type SegmentRange, batchesOf } from "./read-segments.ts";
 
 /** The input of `foldBackup`: a base backup, the segments after it, and the moment to restore. */
 export interface FoldRequest extends Omit<FoldOptions, "baseRevision"> {

@@ -21,8 +21,8 @@ import type {
 import type { ChangeRecord, SegmentNamespace } from "../records/segment-records.ts";
 import { ambiguousTime } from "../targets/backup-error.ts";
 import { KeyMarks } from "./key-marks.ts";
-import type { SegmentRange } from "./open-segment.ts";
 import {
+  type SegmentRange,
   checkSuccessor,
   numbersOf,
   type OpenSegment,

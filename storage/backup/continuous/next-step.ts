@@ -22,8 +22,8 @@ import { comparePositions, type SegmentPosition } from "../files/lineage.ts";
 import type { Manifest } from "../files/manifest.ts";
 import { BackupError } from "../targets/backup-error.ts";
 import type { Target } from "../targets/target.ts";
-import { openSegment } from "./open-segment.ts";
 import { newestPoints, type RestorePoint, verifyBaseOf } from "./points.ts";
+import { openSegment } from "./read-segments.ts";
 
 /**
  * How far a standby has come: it has the state at the end of the segment `applied`. That segment

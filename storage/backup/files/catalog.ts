@@ -7,6 +7,7 @@ import {
   isRefusedFile,
   refusedFileOrThrow,
 } from "../targets/backup-error.ts";
+import { readPast } from "../targets/chunk-queue.ts";
 import { pathOf, type Target } from "../targets/target.ts";
 import {
   dataFileName,
@@ -39,21 +40,14 @@ export async function readManifest(
   file = manifestFile,
 ): Promise<{ readonly manifest: Manifest; readonly content: Buffer }> {
   const path = pathOf(target, file);
-  const chunks: Uint8Array[] = [];
-  let bytes = 0;
-  try {
-    for await (const chunk of target.read(file, signal)) {
-      if ((bytes += chunk.length) > manifestBytesMax) {
-        throw damaged(path, `a manifest has at most ${manifestBytesMax} bytes`);
-      }
-      chunks.push(chunk);
-    }
-  } catch (error) {
-    throw isBelowFile(error)
-      ? new BackupError("missing", (error as Error).message, (error as Error).cause)
-      : error;
+  const content = await readPast(target.read(file, signal), manifestBytesMax).catch(
+    (error: Error) => {
+      throw isBelowFile(error) ? new BackupError("missing", error.message, error.cause) : error;
+    },
+  );
+  if (content.length > manifestBytesMax) {
+    throw damaged(path, `a manifest has at most ${manifestBytesMax} bytes`);
   }
-  const content = Buffer.concat(chunks);
   return { manifest: decodeManifest(path, content), content };
 }
 

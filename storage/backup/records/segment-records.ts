@@ -104,11 +104,8 @@ export function answerOfSettings(user: User): RestoredAnswer {
 }
 
 /** Reverses `answerOfSettings`, or returns undefined for others. Throws like `jobOfAnswer`. */
-export function settingsOfAnswer({
-  name,
-  client,
-  outcome,
-}: RestoredAnswer): UserSettings | undefined {
+export function settingsOfAnswer(answer: RestoredAnswer): UserSettings | undefined {
+  const { name, client, outcome } = answer;
   return name.length === 0 && client === settingsClient
     ? decodeWith(settingsField.read, outcome)
     : undefined;

@@ -43,11 +43,8 @@ export interface ShardRecords {
 
 /** Returns the records of the meta shard. */
 export function accessRecords(access: AccessState): ShardRecords {
-  return {
-    ...inBlocks([recordsOfAccess(access)], () => Promise.resolve()),
-    ...noChunks,
-    lose: () => {},
-  };
+  const blocks = inBlocks([recordsOfAccess(access)], () => Promise.resolve());
+  return { ...blocks, ...noChunks, lose: () => {} };
 }
 
 /**
@@ -129,12 +126,9 @@ export function dataRecords(
       yield [];
     }
   }
+  const loss = (): string | null => intact.loss;
   return {
-    ...inBlocks(
-      batches(),
-      () => state.close(),
-      () => intact.loss,
-    ),
+    ...inBlocks(batches(), () => state.close(), loss),
     chunk: (chunkKey) => state.get(stateTable.chunks, chunkKey),
     hasChunks: () => hasChunks,
     lose: (what) => intact.lose(what),

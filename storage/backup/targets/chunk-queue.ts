@@ -35,6 +35,18 @@ export class ChunkQueue {
   }
 }
 
+/** Reads a stream until it ends, or until more than `bytesMax` bytes have arrived. */
+export async function readPast(chunks: AsyncIterable<Uint8Array>, bytesMax: number) {
+  const queue = new ChunkQueue();
+  for await (const chunk of chunks) {
+    queue.push(chunk);
+    if (queue.length > bytesMax) {
+      break;
+    }
+  }
+  return queue.peek(queue.length);
+}
+
 /** Yields the same bytes in pieces of one size. Only the last piece is smaller, and never empty. */
 export async function* inPieces(
   chunks: AsyncIterable<Uint8Array>,

@@ -22,10 +22,7 @@ import { BackupError, causeOf, damaged } from "./backup-error.ts";
 import { type FilePart, pathOf, type TargetListing, type Target } from "./target.ts";
 
 const readBytes = 1024 * 1024;
-/**
- * A file is synced after this many bytes. A single sync of a whole file would stall the writes of
- * a node on the same disk.
- */
+/** Bytes between syncs. One sync of a whole file would stall a node on the same disk. */
 const syncBytes = 16 * 1024 * 1024;
 /** Errors of file systems without hard links, such as FAT and some network shares. */
 const noLinks = ["EPERM", "ENOTSUP", "ENOSYS"];
@@ -127,12 +124,8 @@ export class DirectoryTarget implements Target {
     }
     await syncDirectory(this.name).catch(async (error: unknown) => {
       await unlink(path).catch(() => {
-        throw new BackupError(
-          "unknown",
-          `${path} may not be durable: ${causeOf(error)}`,
-          error,
-          path,
-        );
+        const message = `${path} may not be durable: ${causeOf(error)}`;
+        throw new BackupError("unknown", message, error, path);
       });
       fail(path, "written")(error);
     });
@@ -203,12 +196,8 @@ async function confirmLink(
   // The client's cache may still say that a file is missing which the server has reported.
   const mayExist = codeOf(error) === "EEXIST" || lostAnswers.includes(codeOf(error));
   if (typeof found === "string" && (found !== "ENOENT" || mayExist)) {
-    throw new BackupError(
-      "unknown",
-      `${path} may have been written: ${causeOf(error)}`,
-      error,
-      path,
-    );
+    const message = `${path} may have been written: ${causeOf(error)}`;
+    throw new BackupError("unknown", message, error, path);
   }
   fail(path, "written")(error);
 }

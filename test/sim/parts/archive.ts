@@ -3,7 +3,7 @@ import type { ClusterNode } from "../../../server/node/cluster-node.ts";
 import { type Archive, branchName, scanArchive } from "../../../storage/backup/archive/archive.ts";
 import { segmentId } from "../../../storage/backup/archive/chains.ts";
 import { foldPoint } from "../../../storage/backup/continuous/fold-point.ts";
-import { openSegment } from "../../../storage/backup/continuous/open-segment.ts";
+import { openSegment } from "../../../storage/backup/continuous/read-segments.ts";
 import {
   findPoint,
   type RestorePoint,

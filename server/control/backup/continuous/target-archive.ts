@@ -18,8 +18,11 @@ import {
   segmentTarget,
   writeSignOfLife,
 } from "../../../../storage/backup/archive/chains.ts";
-import { openSegment } from "../../../../storage/backup/continuous/open-segment.ts";
-import { batchesOf, outlineOf } from "../../../../storage/backup/continuous/read-segments.ts";
+import {
+  openSegment,
+  batchesOf,
+  outlineOf,
+} from "../../../../storage/backup/continuous/read-segments.ts";
 import type { BackupKey } from "../../../../storage/backup/files/encryption.ts";
 import {
   BackupError,
