@@ -228,7 +228,7 @@ export class PrefixView {
   }
 
   async lock(name: string, options: LockOptions = {}): Promise<Lock> {
-    return this.#scope.claim(await this.#client.lock(this.#filledName(name), options));
+    return this.#scope.lock(await this.#client.lock(this.#filledName(name), options));
   }
 
   async elect(
@@ -237,7 +237,7 @@ export class PrefixView {
     lead: (leadership: Lock) => Promise<void>,
   ): Promise<void> {
     return this.#client.elect(this.#filledName(name), options, (lock) =>
-      lead(this.#scope.claim(lock)),
+      lead(this.#scope.lock(lock)),
     );
   }
 
@@ -257,7 +257,7 @@ export class PrefixView {
 
   async take(prefix: string, given: TakeOptions = {}): Promise<Job> {
     const options = this.#takeOptions("take", given);
-    return this.#scope.claim(await this.#client.take(this.#filledName(prefix), options));
+    return this.#scope.lock(await this.#client.take(this.#filledName(prefix), options));
   }
 
   async work(
@@ -267,7 +267,7 @@ export class PrefixView {
   ): Promise<void> {
     checkRun(run);
     return this.#client.work(this.#filledName(prefix), this.#takeOptions("work", options), (job) =>
-      run(this.#scope.claim(job)),
+      run(this.#scope.lock(job)),
     );
   }
 

@@ -94,13 +94,13 @@ export class PrefixScope {
   }
 
   /** Removes the prefix from the name of a lock or a job, which still knows its whole name. */
-  claim<Claim extends Fence & { readonly entry?: Entry }>(claim: Claim): Claim {
-    const name = this.shortKey(lockKey(claim));
-    return Object.assign(claim, {
+  lock<Held extends Fence & { readonly entry?: Entry }>(lock: Held): Held {
+    const name = this.shortKey(lockKey(lock));
+    return Object.assign(lock, {
       name: decodeUtf8(name),
       nameBytes: isText(name) ? undefined : name,
       viewPrefix: this.prefix,
-      ...(claim.entry && { entry: this.entry(claim.entry) }),
+      ...(lock.entry && { entry: this.entry(lock.entry) }),
     });
   }
 

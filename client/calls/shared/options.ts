@@ -160,11 +160,11 @@ export interface MirrorOptions extends Pick<
   readonly onError?: (error: unknown) => unknown;
 }
 
-/** How to wait for a claim. */
+/** How to wait for a lock or a job. */
 export interface ClaimOptions extends ConnectionOptions {
   /**
-   * Time after which the claim is free if this program ends without releasing it. The client renews
-   * the claim after each third of this time. The default is 10 s.
+   * Time after which the lock or the job is free if this program ends without releasing it. The
+   * client renews it after each third of this time. The default is 10 s.
    */
   readonly ttl?: Duration;
   /** Maximum time to wait. 0 means to try once. By default, there is no limit. */

@@ -5,7 +5,7 @@ import { hasCode } from "../../base/errors.ts";
 import { holderOf } from "../../connection/http/lock-documents.ts";
 import { keyOf, listOf, parseDocument, paths, pathWith, text } from "../../connection/http/wire.ts";
 import { ErrorReporter } from "../../connection/transient-errors.ts";
-import type { Persistence } from "../../recipes/locks/claim.ts";
+import type { RetryOptions } from "../../recipes/locks/lock-requests.ts";
 import { acquire, type Lock } from "../../recipes/locks/lock.ts";
 import { Exit, exitCodes } from "../base/failure.ts";
 import type { Input } from "../base/input.ts";
@@ -56,7 +56,7 @@ export async function elect(input: Input, connection: Connection): Promise<void>
 async function holdAndRun(
   input: Input,
   { client, caller }: Connection,
-  persistence: Persistence,
+  retryOptions: RetryOptions,
   onHeld: (token: string) => void,
   onLost: (name: string) => void,
 ): Promise<void> {
@@ -67,7 +67,7 @@ async function holdAndRun(
   const interrupts = new Interrupts();
   const options = {
     ...optionsOf(input),
-    ...persistence,
+    ...retryOptions,
     signal: interrupts.signal,
     onConnection: noteConnection,
   };

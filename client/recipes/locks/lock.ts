@@ -2,8 +2,17 @@ import { randomName } from "../../base/encoding.ts";
 import type { Caller, CallOptions } from "../../connection/caller.ts";
 import { holderOf, lockJson } from "../../connection/http/lock-documents.ts";
 import { answerWith } from "../../connection/failed-attempt.ts";
-import { leave, leaveLater, leaveMsMin, pauseMsMin, renew, ttlOf, waitForClaim } from "./claim.ts";
-import type { Claim, Persistence } from "./claim.ts";
+import {
+  pauseMsMin,
+  releaseLater,
+  releaseLock,
+  releaseMsMin,
+  renew,
+  ttlOf,
+  waitForLock,
+  type OwnedLock,
+  type RetryOptions,
+} from "./lock-requests.ts";
 import { callSafely } from "../../connection/connection-state.ts";
 import { FlotillaError, hasCode, moreInformative, NotDoneError } from "../../base/errors.ts";
 import { after, now, onAbort, type Timer } from "../../base/time.ts";
@@ -24,7 +33,7 @@ export interface LockHolder {
  * `await using`, and pass it to writes as `fence`: the cluster then refuses these writes after the
  * lock is lost.
  */
-export class Lock implements Claim, AsyncDisposable {
+export class Lock implements OwnedLock, AsyncDisposable {
   readonly name: string;
   /** The exact name if it is not UTF-8, as the key of a job may be. */
   readonly nameBytes: Uint8Array | undefined;
@@ -53,7 +62,7 @@ export class Lock implements Claim, AsyncDisposable {
   readonly #listeners: (() => void)[] = [];
 
   /** Do not call this constructor. `Flotilla.lock` acquires a lock and returns it. */
-  constructor(caller: Caller, lock: Claim, ttlMs: number, validUntilMs: number) {
+  constructor(caller: Caller, lock: OwnedLock, ttlMs: number, validUntilMs: number) {
     this.#caller = caller;
     this.name = lock.name;
     this.nameBytes = lock.nameBytes;
@@ -83,10 +92,10 @@ export class Lock implements Claim, AsyncDisposable {
   async release(): Promise<void> {
     if (!this.#isReleased) {
       // After its remaining time, the lock is free without a release.
-      const timeoutMs = Math.min(this.#caller.timeoutMs, Math.max(this.remainingMs, leaveMsMin));
+      const timeoutMs = Math.min(this.#caller.timeoutMs, Math.max(this.remainingMs, releaseMsMin));
       this.end();
-      if (!(await leave(this.#caller, this, timeoutMs))) {
-        void leaveLater(this.#caller, this, this.#validUntilMs);
+      if (!(await releaseLock(this.#caller, this, timeoutMs))) {
+        void releaseLater(this.#caller, this, this.#validUntilMs);
       }
     }
   }
@@ -181,18 +190,18 @@ export class Lock implements Claim, AsyncDisposable {
 export function acquire(
   caller: Caller,
   name: string,
-  options: LockOptions & Persistence,
+  options: LockOptions & RetryOptions,
 ): Promise<Lock> {
-  return caller.beforeClose(acquireOrLeave(caller, name, options));
+  return caller.beforeClose(acquireOrRelease(caller, name, options));
 }
 
-async function acquireOrLeave(caller: Caller, name: string, options: LockOptions): Promise<Lock> {
+async function acquireOrRelease(caller: Caller, name: string, options: LockOptions): Promise<Lock> {
   caller.closing.throwIfAborted();
   const { owner = `client-${randomName()}`, value } = options;
   const ttlMs = ttlOf(options);
   const body = jsonBody(lockJson({ owner, ttlMs, value }));
   const key = keyBytes(name);
-  const { claim, validUntilMs } = await waitForClaim(
+  const { lock, validUntilMs } = await waitForLock(
     caller,
     options,
     async ({ waitMs, isLast, call }) => {
@@ -204,15 +213,15 @@ async function acquireOrLeave(caller: Caller, name: string, options: LockOptions
       const answer = await send().catch((error: unknown) =>
         hasCode(error, "lock_lost") ? send() : Promise.reject(error),
       );
-      return { claim: { name, owner, token: text(answerWith(answer, "token")["token"]) } };
+      return { lock: { name, owner, token: text(answerWith(answer, "token")["token"]) } };
     },
     // The place in the queue may remain, or the lock was granted and the answer was lost. Wait
     // for the result, because the program may end as soon as this call has.
     async (error) =>
       (caller.endpoints.hasAnswered || !hasCode(error, "unreachable")) &&
-      leave(caller, { name, owner }, leaveMsMin),
+      releaseLock(caller, { name, owner }, releaseMsMin),
   );
-  return new Lock(caller, claim, ttlMs, validUntilMs);
+  return new Lock(caller, lock, ttlMs, validUntilMs);
 }
 
 /** Returns the holder of a lock, or null if it is free. */

@@ -1,6 +1,6 @@
 import { inBackground, now } from "../../base/time.ts";
 import type { Caller } from "../../connection/caller.ts";
-import { leaveAll } from "../locks/claim.ts";
+import { releaseAll } from "../locks/lock-requests.ts";
 
 /** A request for jobs whose answer has not arrived. */
 export interface LostTake {
@@ -70,7 +70,7 @@ export class LostTakes {
     const startMs = now();
     const owners = new Set(takes.map(({ owner }) => owner));
     const isConfirmed = await this.#caller.beforeClose(
-      leaveAll(this.#caller, this.#prefix, owners),
+      releaseAll(this.#caller, this.#prefix, owners),
     );
     this.#isConfirmed = isConfirmed;
     for (const take of takes) {

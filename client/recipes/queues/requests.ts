@@ -7,13 +7,19 @@ import { decodeUtf8, keyBytes, type Entry } from "../../base/values.ts";
 import type { ApiAnswer, ApiRequest, Caller } from "../../connection/caller.ts";
 import { answerWith, foreignAnswer } from "../../connection/failed-attempt.ts";
 import * as wire from "../../connection/http/wire.ts";
-import { leave, leaveMsMin, type Ask, type Claim, type ClaimGrant } from "../locks/claim.ts";
+import {
+  releaseLock,
+  releaseMsMin,
+  type AcquireRequest,
+  type LockGrant,
+  type OwnedLock,
+} from "../locks/lock-requests.ts";
 import { LostTakes, type LostTake } from "./lost-takes.ts";
 import { optionalText } from "./queue-admin.ts";
 import { TakeBatcher } from "./take-batcher.ts";
 
 /** The claim of a job, with the job's earlier failures. */
-export interface JobClaim extends Claim {
+export interface JobClaim extends OwnedLock {
   readonly attempt: number;
   readonly lastError: string | undefined;
 }
@@ -30,9 +36,9 @@ export interface TakeParameters {
 }
 
 /** A job that a node has granted. */
-export interface GrantedJob extends ClaimGrant {
+export interface GrantedJob extends LockGrant {
   readonly entry: Entry;
-  readonly claim: JobClaim;
+  readonly lock: JobClaim;
   /** Whether this is the stored answer to an earlier take with the same idempotency key. */
   readonly isReplayed: boolean;
 }
@@ -74,7 +80,7 @@ export class QueueRequests {
   }
 
   /** Asks for a job. Rejects with the code `queue_empty` if there is none within `waitMs`. */
-  take(take: TakeParameters, ask: Ask): Promise<GrantedJob> {
+  take(take: TakeParameters, ask: AcquireRequest): Promise<GrantedJob> {
     const name = JSON.stringify([take, ask.call.timeout]);
     const batcher = this.#batchers.get(name) ?? this.#newBatcher(name, take);
     return batcher.take(ask);
@@ -85,12 +91,12 @@ export class QueueRequests {
     take: TakeParameters,
     owner: string,
     name: string,
-    { waitMs, call }: Ask,
+    { waitMs, call }: AcquireRequest,
   ): Promise<GrantedJob> {
     const headers = { [wire.headerNames.idempotencyKey]: name };
     const answer = await this.#caller.call({ ...requestOf(take, owner, 1, waitMs), headers }, call);
     const isReplayed = answer.header(wire.answerNames.replayed) !== null;
-    return { ...takenOf(answerWith(answer, "record"), owner), isReplayed };
+    return { ...grantedJobOf(answerWith(answer, "record"), owner), isReplayed };
   }
 
   /** Returns whether a job of this queue may still be claimed for a request without an answer. */
@@ -99,7 +105,7 @@ export class QueueRequests {
   }
 
   /** Deletes a job and ends its claim. Rejects with the code `lock_lost` if the claim has ended. */
-  async finish(claim: Claim, kind: FinishKind): Promise<void> {
+  async finish(claim: OwnedLock, kind: FinishKind): Promise<void> {
     const path = wire.queuePath(lockKey(claim), { token: claim.token });
     const key = keyBytes(lockKey(claim));
     // A finish that left ahead of its neighbours would also split the next take.
@@ -111,7 +117,7 @@ export class QueueRequests {
   #newBatcher(name: string, take: TakeParameters): TakeBatcher<GrantedJob> {
     const batcher = new TakeBatcher({
       send: (count, ask) => this.#send(take, count, ask),
-      giveBack: ({ claim }) => leave(this.#caller, claim, leaveMsMin),
+      giveBack: ({ lock }) => releaseLock(this.#caller, lock, releaseMsMin),
       countMax: () => (this.#caller.combines && now() >= this.#aloneUntilMs ? countMax : 1),
       waitMsMax: waitMsFor(take.ttlMs),
       onRequest: (work) => this.#caller.beforeClose(work),
@@ -125,7 +131,7 @@ export class QueueRequests {
   async #send(
     take: TakeParameters,
     count: number,
-    { waitMs, call }: Pick<Ask, "waitMs" | "call">,
+    { waitMs, call }: Pick<AcquireRequest, "waitMs" | "call">,
   ): Promise<readonly GrantedJob[]> {
     const { prefix, ttlMs } = take;
     const waitEndMs = now() + waitMs;
@@ -145,7 +151,7 @@ export class QueueRequests {
     let answer: ApiAnswer | undefined;
     try {
       answer = await this.#caller.call(nextRequest(), call);
-      const jobs = jobsIn(answer, count).map((job) => takenOf(job, owner));
+      const jobs = jobsIn(answer, count).map((job) => grantedJobOf(job, owner));
       this.#combinesFinishes ||= count > 1;
       return jobs.map((job) => ({ ...job, isReplayed: false, sentMs }));
     } catch (error) {
@@ -196,11 +202,11 @@ function jobsIn(answer: ApiAnswer, count: number): readonly wire.Document[] {
   return jobs;
 }
 
-function takenOf(document: wire.Document, owner: string): Pick<GrantedJob, "entry" | "claim"> {
+function grantedJobOf(document: wire.Document, owner: string): Pick<GrantedJob, "entry" | "lock"> {
   const name = wire.keyOf(document);
   return {
     entry: wire.entryOf(wire.documentOf(document["record"]), name),
-    claim: {
+    lock: {
       name: decodeUtf8(name),
       nameBytes: isText(name) ? undefined : name,
       owner,

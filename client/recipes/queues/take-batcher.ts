@@ -1,11 +1,14 @@
 import { hasCode } from "../../base/errors.ts";
 import { now, onAbort, soon } from "../../base/time.ts";
-import type { Ask } from "../locks/claim.ts";
+import type { AcquireRequest } from "../locks/lock-requests.ts";
 
 /** The functions through which a `TakeBatcher` reaches the cluster, and its limits. */
 export interface TakeBatcherOptions<Job> {
   /** Asks for 1 to `count` jobs. Resolves to none if the request must be sent again. */
-  readonly send: (count: number, ask: Pick<Ask, "waitMs" | "call">) => Promise<readonly Job[]>;
+  readonly send: (
+    count: number,
+    ask: Pick<AcquireRequest, "waitMs" | "call">,
+  ) => Promise<readonly Job[]>;
   /** Releases a job whose taker has left. Never rejects. */
   readonly giveBack: (job: Job) => Promise<unknown>;
   /** Returns the most jobs that one request may ask for now. */
@@ -20,7 +23,7 @@ export interface TakeBatcherOptions<Job> {
 
 /** One call that wants a job. */
 interface Taker<Job> {
-  readonly ask: Ask;
+  readonly ask: AcquireRequest;
   /** From this time on, an empty queue is a final answer for this call. */
   readonly emptyAfterMs: number;
   /** The time by which a request for it must stop waiting. */
@@ -56,7 +59,7 @@ export class TakeBatcher<Job> {
   }
 
   /** Resolves to a job. Rejects like `send`, or with the reason of the signal. */
-  take(ask: Ask): Promise<Job> {
+  take(ask: AcquireRequest): Promise<Job> {
     const { promise, resolve, reject } = withResolvers<Job>();
     const emptyAfterMs = now() + ask.waitMs;
     const endMs = ask.waitMs === 0 ? emptyAfterMs : ask.endMs;

@@ -8,14 +8,14 @@ import type { Caller } from "../../connection/caller.ts";
 import { ttlText } from "../../connection/http/wire.ts";
 import {
   answerMsMax,
-  leave,
-  leaveAll,
-  leaveMsMin,
+  releaseAll,
+  releaseLock,
+  releaseMsMin,
   renew,
   ttlOf,
-  waitForClaim,
-  type Persistence,
-} from "../locks/claim.ts";
+  waitForLock,
+  type RetryOptions,
+} from "../locks/lock-requests.ts";
 import { Job } from "./job.ts";
 import { QueueRequests, type GrantedJob, type TakeParameters } from "./requests.ts";
 
@@ -44,19 +44,19 @@ export function hasRetries({ attempts, backoff, failed }: TakeOptions): boolean 
  * is available before `wait` is over.
  */
 export function take(caller: Caller, prefix: string, options: TakeOptions): Promise<Job> {
-  return caller.beforeClose(takeOrLeave(caller, prefix, options));
+  return caller.beforeClose(takeOrRelease(caller, prefix, options));
 }
 
 /** Like `take`, but leaves a large value to `loadValue`. */
 export function claimJob(
   caller: Caller,
   prefix: string,
-  options: TakeOptions & Persistence,
+  options: TakeOptions & RetryOptions,
 ): Promise<Job> {
-  return caller.beforeClose(claimOrLeave(caller, prefix, options));
+  return caller.beforeClose(claimOrRelease(caller, prefix, options));
 }
 
-async function claimOrLeave(caller: Caller, prefix: string, options: TakeOptions): Promise<Job> {
+async function claimOrRelease(caller: Caller, prefix: string, options: TakeOptions): Promise<Job> {
   options.signal?.throwIfAborted();
   caller.closing.throwIfAborted();
   const { attempts, backoff, failed } = options;
@@ -69,11 +69,8 @@ async function claimOrLeave(caller: Caller, prefix: string, options: TakeOptions
     checkSeparator(caller, prefix, "queue");
   }
   const ttlMs = ttlOf(options);
-  const { entry, claim, isReplayed, ...granted } = await waitForJob(
-    caller,
-    { prefix, ttlMs, policy },
-    options,
-  );
+  const granted = await waitForJob(caller, { prefix, ttlMs, policy }, options);
+  const { entry, lock: claim, isReplayed } = granted;
   // The claim may be much older than this call.
   const validUntilMs = isReplayed
     ? await renew(caller, claim, ttlMs, answerMsMax).catch((error: unknown) => {
@@ -93,8 +90,8 @@ export async function loadValue(
   await retryWhileRateLimited(signals, () => load(caller, job.entry, options));
 }
 
-async function takeOrLeave(caller: Caller, prefix: string, options: TakeOptions): Promise<Job> {
-  const job = await claimOrLeave(caller, prefix, options);
+async function takeOrRelease(caller: Caller, prefix: string, options: TakeOptions): Promise<Job> {
+  const job = await claimOrRelease(caller, prefix, options);
   try {
     await loadValue(caller, job, options);
     return job;
@@ -104,7 +101,7 @@ async function takeOrLeave(caller: Caller, prefix: string, options: TakeOptions)
       return take(caller, prefix, options);
     }
     // `release` does not tell whether it has succeeded.
-    throw error instanceof NotDoneError && !(await leave(caller, job, leaveMsMin))
+    throw error instanceof NotDoneError && !(await releaseLock(caller, job, releaseMsMin))
       ? afterChange(error)
       : error;
   }
@@ -116,21 +113,21 @@ function waitForJob(caller: Caller, wanted: TakeParameters, options: TakeOptions
   const once = options.idempotencyKey;
   if (once) {
     const owner = `client-${once.slice(0, 200)}`;
-    return waitForClaim(
+    return waitForLock(
       caller,
       options,
       (ask) => requests.takeOnce(wanted, owner, once, ask),
-      async (_error, mayHold) => !mayHold || leaveAll(caller, wanted.prefix, new Set([owner])),
+      async (_error, mayHold) => !mayHold || releaseAll(caller, wanted.prefix, new Set([owner])),
     );
   }
   /** A job that was granted, and has not reached the program, for example for a failed renewal. */
   let held: GrantedJob | null = null;
   const giveBack = async (): Promise<boolean> => {
-    const claim = held?.claim;
+    const claim = held?.lock;
     held = null;
-    return claim === undefined || leave(caller, claim, leaveMsMin);
+    return claim === undefined || releaseLock(caller, claim, releaseMsMin);
   };
-  return waitForClaim(
+  return waitForLock(
     caller,
     options,
     async (ask) => {

@@ -1,3 +1,4 @@
+/** The requests that wait for, renew and release a lock. The claim of a job is such a lock, too. */
 import { lockKey } from "../../base/binary-keys.ts";
 import { pause } from "../../base/cancellation.ts";
 import {
@@ -40,21 +41,24 @@ import {
 } from "../../connection/transient-errors.ts";
 
 /** A lock with its owner. A job that was taken from a queue is a lock with the name of its key. */
-export interface Claim extends Fence {
+export interface OwnedLock extends Fence {
   readonly owner: string;
 }
 
-/** How a worker or a candidate waits for a claim. */
-export interface Persistence {
-  /** Gets every error that a wait may heal. Without it, the wait outlasts only brief ones. */
+/** The option with which a worker or a candidate waits through longer outages. */
+export interface RetryOptions {
+  /**
+   * If set, the wait survives all transient errors, and reports them here. Otherwise only brief
+   * ones.
+   */
   readonly errorReporter?: ErrorReporter;
 }
 
-/** One request for a claim. */
-export interface Ask {
+/** One request for a lock. */
+export interface AcquireRequest {
   /** Time for which the request may wait. */
   readonly waitMs: number;
-  /** Whether this is the last request, even if it does not get the claim. */
+  /** Whether this is the last request, even if it does not get the lock. */
   readonly isLast: boolean;
   /** The end of the whole wait, on the clock of `now`. */
   readonly endMs: number;
@@ -62,9 +66,9 @@ export interface Ask {
   readonly call: { readonly timeout: number; readonly signal: AbortSignal };
 }
 
-/** The answer to an `Ask`. */
-export interface ClaimGrant {
-  readonly claim: Claim;
+/** The answer to an `AcquireRequest`. */
+export interface LockGrant {
+  readonly lock: OwnedLock;
   /** When the request has left, if it has waited in the client. */
   readonly sentMs?: number;
 }
@@ -73,8 +77,8 @@ export interface ClaimGrant {
 const waitMsMax = 10_000;
 /** Time for the answer to a request, beyond the time that the request waits. */
 export const answerMsMax = 10_000;
-/** Time that the client spends at least on releasing a claim or leaving its queue. */
-export const leaveMsMin = 2000;
+/** Time that the client spends at least on releasing a lock or leaving its queue. */
+export const releaseMsMin = 2000;
 /** Shortest pause between two attempts while no node can be reached. */
 export const pauseMsMin = 100;
 /** Limits of the random pauses while the queue of a lock is full. A full one takes seconds. */
@@ -83,29 +87,29 @@ const fullPauseMsMax = 16_000;
 /** Shortest time after which a renewal without an answer is sent to another node. */
 const renewalAttemptMsMin = 250;
 
-/** Error codes after which a later request may get the claim. */
+/** Error codes after which a later request may get the lock. */
 const busyCodes = ["locked", "lock_lost", "queue_empty"];
 
-/** Returns the time to live of a claim. */
+/** Returns the time to live of a lock. */
 export function ttlOf({ ttl = "10s" }: ClaimOptions): number {
   return milliseconds(ttl);
 }
 
 /**
- * Asks for a claim until `ask` succeeds or the wait is over. Returns the result with the time until
- * which nobody else can have the claim.
+ * Asks for a lock until `ask` succeeds or the wait is over. Returns the result with the time until
+ * which nobody else can have the lock.
  *
  * @param undo runs after a failure. It gives back what may have been granted, and resolves to
  *   whether a node has confirmed that.
  */
-export async function waitForClaim<Result extends ClaimGrant>(
+export async function waitForLock<Result extends LockGrant>(
   caller: Caller,
   options: ClaimOptions,
-  ask: (how: Ask) => Promise<Result>,
+  ask: (how: AcquireRequest) => Promise<Result>,
   undo: (error: unknown, mayHold: boolean) => Promise<boolean>,
 ): Promise<Result & { readonly validUntilMs: number }> {
   let mayHold = false;
-  const noted = async (how: Ask): Promise<Result> => {
+  const tracked = async (how: AcquireRequest): Promise<Result> => {
     const before = mayHold;
     mayHold = true;
     return ask(how).catch((error: unknown) => {
@@ -115,7 +119,7 @@ export async function waitForClaim<Result extends ClaimGrant>(
     });
   };
   try {
-    return await waitAndReport(caller, options, noted);
+    return await waitAndReport(caller, options, tracked);
   } catch (error) {
     if (!(await undo(error, mayHold)) && mayHold) {
       throw afterChange(error);
@@ -124,12 +128,12 @@ export async function waitForClaim<Result extends ClaimGrant>(
   }
 }
 
-async function waitAndReport<Result extends ClaimGrant>(
+async function waitAndReport<Result extends LockGrant>(
   caller: Caller,
   options: ClaimOptions,
-  ask: (how: Ask) => Promise<Result>,
+  ask: (how: AcquireRequest) => Promise<Result>,
 ): Promise<Result & { readonly validUntilMs: number }> {
-  // The node that grants the claim may fail at once. Only another node can then renew the claim.
+  // The node that grants the lock may fail at once. Only another node can then renew the lock.
   await unlessAborted(caller.endpoints.discover(), signalsOf(caller, options));
   const reporter = new ConnectionReporter(options.onConnection);
   const checks = checkNodes(caller, options.onConnection === undefined ? null : reporter);
@@ -169,10 +173,10 @@ function checkNodes(caller: Caller, reporter: ConnectionReporter | null): Timer 
   };
 }
 
-async function askUntilGranted<Result extends ClaimGrant>(
+async function askUntilGranted<Result extends LockGrant>(
   caller: Caller,
-  options: ClaimOptions & Persistence,
-  ask: (how: Ask) => Promise<Result>,
+  options: ClaimOptions & RetryOptions,
+  ask: (how: AcquireRequest) => Promise<Result>,
 ): Promise<Result & { readonly validUntilMs: number }> {
   const { signal = caller.closing, errorReporter } = options;
   const ttlMs = ttlOf(options);
@@ -180,7 +184,7 @@ async function askUntilGranted<Result extends ClaimGrant>(
   /** The most informative failure since a node has last served the request. */
   let best: FlotillaError | null = null;
   let failures = 0;
-  /** Number of requests in a row for which the queue of a lock has had no room. */
+  /** Number of requests in a row that have found the queue of the lock full. */
   let refusals = 0;
   for (;;) {
     const sentMs = now();
@@ -193,12 +197,12 @@ async function askUntilGranted<Result extends ClaimGrant>(
     try {
       const call = { timeout: isFirstContact ? caller.timeoutMs : answerMsMax, signal };
       const result = await ask({ waitMs, isLast, endMs, call });
-      // After a wait, the client does not know how long ago the claim was granted. Renew the claim,
+      // After a wait, the client does not know how long ago the lock was granted. Renew the lock,
       // so that its remaining time is known.
       const sinceMs = result.sentMs ?? sentMs;
       const hasWaited = now() - sinceMs > ttlMs / 3;
       const validUntilMs = hasWaited
-        ? await renew(caller, result.claim, ttlMs, answerMsMax)
+        ? await renew(caller, result.lock, ttlMs, answerMsMax)
         : sinceMs + ttlMs;
       return { ...result, validUntilMs };
     } catch (error) {
@@ -208,7 +212,7 @@ async function askUntilGranted<Result extends ClaimGrant>(
         !signal.aborted &&
         !isBusy &&
         isTransient(caller, error) &&
-        (errorReporter !== undefined || passesSoon(error));
+        (errorReporter !== undefined || isBriefError(error));
       best = isTemporary ? moreInformative(best, error) : null;
       failures = isTemporary ? failures + 1 : 0;
       if (isLast || !(isTemporary || isBusy)) {
@@ -222,8 +226,8 @@ async function askUntilGranted<Result extends ClaimGrant>(
       }
       // A node at its limit of waiting requests answers at once.
       const isEarly = hasCode(error, "queue_empty") && now() - sentMs < waitMs / 2;
-      const hasNoPlace = hasCode(error, "locked") && error.problem["position"] === undefined;
-      refusals = waitMs > 0 && hasNoPlace ? refusals + 1 : 0;
+      const isQueueFull = hasCode(error, "locked") && error.problem["position"] === undefined;
+      refusals = waitMs > 0 && isQueueFull ? refusals + 1 : 0;
       let pauseMs = isEarly ? pauseMsMin : 0;
       if (isTemporary) {
         pauseMs = pauseAfter(error, failures - 1, now() - sentMs);
@@ -235,8 +239,10 @@ async function askUntilGranted<Result extends ClaimGrant>(
   }
 }
 
-/** Returns whether an error passes without an operator, so that a single call can wait it out. */
-function passesSoon({ code, status = 503, problem }: FlotillaError): boolean {
+/**
+ * Returns whether an error ends without an operator, so that even a plain call may wait for that.
+ */
+function isBriefError({ code, status = 503, problem }: FlotillaError): boolean {
   const isRetryable = problem["retryable"] ?? (status >= 500 || status === 429);
   return isRetryable === true && code !== "upgrade_pending";
 }
@@ -248,18 +254,18 @@ function pauseAfter({ code, problem }: FlotillaError, earlier: number, tookMs: n
     : Math.max(pauseMsMin, retryPauseMs(earlier) - tookMs);
 }
 
-/** Renews a claim. Returns the time until which nobody else can have it. */
+/** Renews a lock. Returns the time until which nobody else can have it. */
 export async function renew(
   caller: Caller,
-  claim: Claim,
+  lock: OwnedLock,
   ttlMs: number,
   timeout: number,
 ): Promise<number> {
   const sentMs = now();
-  const name = lockKey(claim);
-  const body = jsonBody(lockJson({ owner: claim.owner, ttlMs, token: claim.token }));
+  const name = lockKey(lock);
+  const body = jsonBody(lockJson({ owner: lock.owner, ttlMs, token: lock.token }));
   const request = { method: "PUT", path: lockPath(name), kind: "repeatable", ...body } as const;
-  // A node that does not answer must not use up the time that the claim has left.
+  // A node that does not answer must not use up the time that the lock has left.
   const attemptMs = Math.max(renewalAttemptMsMin, ttlMs / 10);
   void caller.endpoints.discover();
   const how = { key: keyBytes(name), attemptMs, priority: "urgent" } as const;
@@ -268,34 +274,38 @@ export async function renew(
 }
 
 /**
- * Releases a claim, or leaves the queue for it. Resolves to false if no node confirms that. The
- * claim then expires after its time to live.
+ * Releases a lock, or leaves the queue for it. Resolves to false if no node confirms that. The
+ * lock then expires after its time to live.
  */
-export async function leave(
+export async function releaseLock(
   caller: Caller,
-  claim: Omit<Claim, "token"> & { readonly token?: string },
+  lock: Omit<OwnedLock, "token"> & { readonly token?: string },
   timeout: number,
 ): Promise<boolean> {
-  const leaving = caller.call(
-    { ...leaveRequest(claim, timeout), priority: "clean-up" },
+  const releasing = caller.call(
+    { ...releaseRequest(lock, timeout), priority: "clean-up" },
     { timeout },
   );
-  return caller.beforeClose(leaving).then(
+  return caller.beforeClose(releasing).then(
     () => true,
     (error: unknown) => hasCode(error, "lock_lost"),
   );
 }
 
 /**
- * Repeats a release that no node has confirmed, until the claim has expired or the client is
+ * Repeats a release that no node has confirmed, until the lock has expired or the client is
  * closed. Otherwise an outage of seconds would keep a lock for its whole time to live. The token
- * keeps a late release from ending a later claim.
+ * keeps a late release from ending a later lock.
  */
-export async function leaveLater(caller: Caller, claim: Claim, untilMs: number): Promise<void> {
+export async function releaseLater(
+  caller: Caller,
+  lock: OwnedLock,
+  untilMs: number,
+): Promise<void> {
   for (let failures = 0; now() < untilMs; failures++) {
     await inBackground(retryPauseMs(failures));
     try {
-      await caller.call(leaveRequest(claim, leaveMsMin), { timeout: leaveMsMin });
+      await caller.call(releaseRequest(lock, releaseMsMin), { timeout: releaseMsMin });
       return;
     } catch (error) {
       if (hasCode(error, "lock_lost") || !isTransient(caller, error)) {
@@ -305,9 +315,12 @@ export async function leaveLater(caller: Caller, claim: Claim, untilMs: number):
   }
 }
 
-function leaveRequest(claim: Omit<Claim, "token"> & { readonly token?: string }, timeout: number) {
-  const { owner, token } = claim;
-  const name = lockKey(claim);
+function releaseRequest(
+  lock: Omit<OwnedLock, "token"> & { readonly token?: string },
+  timeout: number,
+) {
+  const { owner, token } = lock;
+  const name = lockKey(lock);
   const path = lockPath(name, { owner, token });
   // A token names one hold of the lock, so a repetition cannot end a later one.
   const kind = token === undefined ? "write" : "repeatable";
@@ -316,16 +329,16 @@ function leaveRequest(claim: Omit<Claim, "token"> & { readonly token?: string },
 }
 
 /**
- * Releases the claims of some owners below a prefix, whose names were lost with their answers.
+ * Releases the locks of some owners below a prefix, whose names were lost with their answers.
  * Resolves like `leave`.
  */
-export async function leaveAll(
+export async function releaseAll(
   caller: Caller,
   prefix: string,
   owners: ReadonlySet<string>,
 ): Promise<boolean> {
-  const endMs = now() + leaveMsMin;
-  const how = { kind: "repeatable", attemptMs: leaveMsMin / 4, priority: "clean-up" } as const;
+  const endMs = now() + releaseMsMin;
+  const how = { kind: "repeatable", attemptMs: releaseMsMin / 4, priority: "clean-up" } as const;
   let cursor: string | undefined;
   let isConfirmed = true;
   do {
@@ -338,8 +351,8 @@ export async function leaveAll(
       listOf(page?.["items"]).flatMap((item) => {
         const owner = holderOf(item)?.owner ?? "";
         const name = keyOf(item);
-        const claim = { name: decodeUtf8(name), nameBytes: name, owner };
-        return owners.has(owner) ? [leave(caller, claim, leaveMsMin)] : [];
+        const lock = { name: decodeUtf8(name), nameBytes: name, owner };
+        return owners.has(owner) ? [releaseLock(caller, lock, releaseMsMin)] : [];
       }),
     );
     isConfirmed &&= page !== null && left.every(Boolean);
