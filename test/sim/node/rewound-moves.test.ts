@@ -147,9 +147,9 @@ test("a recovery forgets the digests that a lost leader has sent", async () => {
   const { comparison, raft } = cluster.node(survivor).multiRaft.replica(donor) ?? assert.fail();
   lost.forEach((name) => cluster.machine(name).end("power"));
   await cluster.pass(2000);
-  const claim = { index: LogIndex(raft.lastIndex + 1000), digest: "of the lost log" };
-  comparison.heard({ from: NodeId(lost[0] ?? ""), claim, isQuestion: true }, raft.lastIndex, []);
-  assert.equal(comparison.wantedIndex, claim.index);
+  const reported = { index: LogIndex(raft.lastIndex + 1000), digest: "of the lost log" };
+  comparison.heard({ from: NodeId(lost[0] ?? ""), reported, isQuestion: true }, raft.lastIndex, []);
+  assert.equal(comparison.wantedIndex, reported.index);
   await recover(cluster, survivor, [], new Writers(cluster, survivor));
   assert.notEqual(comparison.wantedIndex, claim.index);
 });
