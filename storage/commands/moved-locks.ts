@@ -10,6 +10,7 @@ export interface MovedLock extends LockParty {
   /** Never less than the true remaining time. */
   readonly remainingMs: number;
   readonly isClaim: boolean;
+  /** The state of a claim, or null if it has none. */
   readonly terms: MovedClaim | null;
 }
 

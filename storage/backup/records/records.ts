@@ -106,7 +106,7 @@ export interface KeyBackupRecord extends MaybeLarge, MaybeJob {
   readonly group: Uint8Array | null;
 }
 
-/** The kept answer to an Idempotency-Key; see machine/kept-answers.ts. */
+/** The kept answer to an Idempotency-Key; see storage/retries/kept-answers.ts. */
 export interface AnswerRecord extends RestoredAnswer {
   readonly type: "answer";
 }
