@@ -151,7 +151,7 @@ test("a recovery forgets the digests that a lost leader has sent", async () => {
   comparison.heard({ from: NodeId(lost[0] ?? ""), reported, isQuestion: true }, raft.lastIndex, []);
   assert.equal(comparison.wantedIndex, reported.index);
   await recover(cluster, survivor, [], new Writers(cluster, survivor));
-  assert.notEqual(comparison.wantedIndex, claim.index);
+  assert.notEqual(comparison.wantedIndex, reported.index);
 });
 
 test("a transaction ends although the map has forgotten its home shard", async () => {
