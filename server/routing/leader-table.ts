@@ -106,7 +106,6 @@ export class LeaderTable {
     });
   }
 
-  /** Forgets the leaders of deleted shards. */
   forget(isDeleted: (shard: ShardId) => boolean): void {
     for (const shard of [...this.#entries.keys()].filter(isDeleted)) {
       this.#entries.delete(shard);

@@ -162,7 +162,6 @@ export class Majorities {
     return this.#options.haltOf(shard);
   }
 
-  /** Whether the shard has lost its majority. */
   lacksMajority(shard: ShardId): boolean {
     return this.missing(shard).length > 0;
   }

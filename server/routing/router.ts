@@ -37,7 +37,6 @@ import { encodeForKeys, RoutedWrite } from "./routed-write.ts";
 export interface RouterOptions extends Omit<AttemptSenderOptions, "epoch">, NearReadsOptions {
   readonly window: RequestWindow;
   readonly localReads: LocalReads;
-  /** See `MetaShard`. */
   readonly meta: () => {
     isClosed(): boolean;
     isStillClosed(): Promise<boolean>;

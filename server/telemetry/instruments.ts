@@ -267,7 +267,6 @@ function declareTransactions(declare: MetricDeclarations<ScrapeState>) {
   };
 }
 
-/** Declares the metrics of large values. */
 function declareLargeValues(declare: MetricDeclarations<ScrapeState>) {
   return {
     largeBytes: declare.counter(

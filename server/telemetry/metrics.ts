@@ -43,7 +43,6 @@ export class Metrics {
     prom.collectDefaultMetrics({ register: this.#registry, eventLoopMonitoringPrecision: 50 });
   }
 
-  /** Records the version and the commit of this build. */
   describeBuild(version: string, commit: string): void {
     const labels = { version, commit, node_version: process.version };
     this.instruments.buildInfo.set(labels, 1);

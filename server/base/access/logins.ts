@@ -24,7 +24,6 @@ export interface LoginRefusal {
 
 /** Verifies JWTs. Only a node with an issuer loads the implementation, in server/base/login. */
 export interface LoginVerifier {
-  /** The names of the issuers. */
   readonly names: readonly string[];
   /** Returns the login of a JWT that was accepted before. It may no longer be valid. */
   known(token: string): Login | undefined;

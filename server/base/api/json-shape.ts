@@ -7,7 +7,6 @@ export const shape = {
   string: (value: unknown): boolean => typeof value === "string",
   optional: (check: ShapeCheck) => (value: unknown) => value === undefined || check(value),
   nullable: (check: ShapeCheck) => (value: unknown) => value === null || check(value),
-  /** Both `optional` and `nullable`. */
   nullish: (check: ShapeCheck): ShapeCheck => shape.optional(shape.nullable(check)),
   list: (check: ShapeCheck) => (value: unknown) => Array.isArray(value) && value.every(check),
   /** An object whose members may have any name. */

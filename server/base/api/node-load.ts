@@ -13,7 +13,6 @@ export interface NodeLoad {
   readonly processorMs: number;
   /** Idle time of all processors of the machine together, since the machine started. */
   readonly machineIdleMs: number;
-  /** Number of processors of the machine. */
   readonly machineProcessors: number;
   /** The processors to which a container limits the node. Absent in earlier releases. */
   readonly processorLimit?: number | null;

@@ -276,7 +276,6 @@ export type WatchItem =
       readonly events: readonly ChangeEvent[];
       readonly positions: WatchPositions;
     }
-  /** A change of a key. */
   | { readonly type: "change"; readonly event: ChangeEvent; readonly positions: WatchPositions }
   /**
    * An empty item that readers ignore. It follows large changes, because a waiting loop or

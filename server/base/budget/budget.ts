@@ -213,8 +213,8 @@ export class Account {
     this.#pool.memory.lasting += bytes;
   }
 
-  /** Returns the line in which to wait for `bytes`. */
-  lineFor(bytes: number, isLasting = false): WaitQueue {
+  /** Returns the queue in which to wait for `bytes`. */
+  queueFor(bytes: number, isLasting = false): WaitQueue {
     const { small, large } = isLasting ? this.#lines.lasting : this.#lines.passing;
     return bytes > smallBytesMax ? large : small;
   }
@@ -320,9 +320,9 @@ export class Holding {
     return isTaken;
   }
 
-  /** Returns the line in which to wait for `take`. */
-  lineFor(bytes: number): WaitQueue {
-    return this.#account.lineFor(bytes, this.#isLasting);
+  /** Returns the queue in which to wait for `take`. */
+  queueFor(bytes: number): WaitQueue {
+    return this.#account.queueFor(bytes, this.#isLasting);
   }
 
   #add(bytes: number): void {

@@ -182,7 +182,6 @@ export class UserMeter {
     return Math.min(untilSpareMs, this.#streamShare.msUntil(0));
   }
 
-  /** Counts a pause of a stream. */
   countPause(): void {
     this.counts.limited += 1;
     this.#limitedMs = this.#options.clock();

@@ -88,7 +88,6 @@ export class Mover {
     this.#pause(0);
   }
 
-  /** Stops for ever. */
   stop(): void {
     this.#isStopped = true;
     this.#timer?.cancel();

@@ -55,7 +55,7 @@ export class Reconfigurations {
   readonly requests: ReconfigurationRequests;
   readonly namespaces: NamespaceRequests;
   readonly alignment: Alignment;
-  readonly #openings: NamespaceOpener;
+  readonly #opener: NamespaceOpener;
   readonly #options: ReconfigurationsOptions;
   readonly #onRemoved: () => void;
   readonly #deadNodes: DeadNodeDetector;
@@ -79,13 +79,10 @@ export class Reconfigurations {
     this.alignment = options.alignment;
     const { nodeId, multiRaft } = options;
     const isConnected = (id: NodeId): boolean => id === nodeId || multiRaft.peers.isConnected(id);
-    this.#deadNodes = new DeadNodeDetector({ ...options, isConnected });
-    this.#mover = new Mover({
-      ...options,
-      isConnected,
-      deadNodes: this.#deadNodes,
-      ask: () => this.#ask(),
-    });
+    const shared = { ...options, isConnected, ask: () => this.#ask() };
+    const catchUp = (): Promise<void> => this.#catchUp();
+    this.#deadNodes = new DeadNodeDetector(shared);
+    this.#mover = new Mover({ ...shared, deadNodes: this.#deadNodes });
     this.#replaced = new ReplacedReplicas({
       ...options,
       ask: () => this.#ask(true),
@@ -93,28 +90,12 @@ export class Reconfigurations {
     });
     this.#events = new ReconfigurationEvents(options.clock, options.onEvent);
     this.#costs = new ShardCosts(options);
-    this.#balancer = new Balancer({
-      ...options,
-      isConnected,
-      ask: () => this.#ask(),
-    });
-    this.requests = new ReconfigurationRequests({
-      ...options,
-      isConnected,
-      ask: () => this.#ask(),
-      sizes: () => this.#sizes(),
-      catchUp: () => this.#catchUp(),
-    });
+    this.#balancer = new Balancer(shared);
+    this.requests = new ReconfigurationRequests({ ...shared, sizes: () => this.#sizes(), catchUp });
     const isDiskLow = (id: NodeId): boolean => multiRaft.peers.isDiskLow([id]);
     const mayTake = (id: NodeId): boolean => isConnected(id) && !isDiskLow(id);
-    this.namespaces = new NamespaceRequests({
-      ...options,
-      mayTake,
-      isDiskLow,
-      archive,
-      catchUp: () => this.#catchUp(),
-    });
-    this.#openings = new NamespaceOpener({ ...options, mayTake, ask: () => this.#ask() });
+    this.namespaces = new NamespaceRequests({ ...options, mayTake, isDiskLow, archive, catchUp });
+    this.#opener = new NamespaceOpener({ ...shared, mayTake });
     this.#local = new LocalShards(options);
     core.peers.serve(groupsCall, (withOutlines) => this.#ownReport(withOutlines));
     core.signals.on("reconfigurations", () => this.#onChange());
@@ -152,7 +133,7 @@ export class Reconfigurations {
     this.#deadNodes.tick(this.#options.map());
     this.#mover.check();
     this.#local.check();
-    this.#openings.check();
+    this.#opener.check();
     this.#reportNamespaces();
     this.#replaced.check();
     if (this.#options.map() !== null) {

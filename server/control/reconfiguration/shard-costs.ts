@@ -46,7 +46,6 @@ export class ShardCosts {
     return Math.round(idleCost * parts);
   }
 
-  /** Forgets the measurements of deleted shards. */
   forget(isDeleted: (shard: ShardId) => boolean): void {
     for (const shard of [...this.#measured.keys()].filter(isDeleted)) {
       this.#measured.delete(shard);

@@ -53,7 +53,6 @@ export interface BatchAnswer {
   readonly valueBytes: number;
 }
 
-/** A get with its position in the batch. */
 interface IndexedGet {
   readonly at: number;
   readonly key: Uint8Array;

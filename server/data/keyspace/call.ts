@@ -151,7 +151,7 @@ export class Call {
     const account = this.#account;
     const takePlace = (): boolean => (this.#isAdmitted = this.#options.callLimits.take(account));
     const memory = (): Promise<void> | null =>
-      this.waitIn(account.lineFor(requestBytes), () => this.#holding.take(requestBytes), waitMs);
+      this.waitIn(account.queueFor(requestBytes), () => this.#holding.take(requestBytes), waitMs);
     return (
       this.waitIn(account.arrivals, takePlace, waitMs)?.then(() => memory() ?? undefined) ??
       memory()
@@ -212,7 +212,7 @@ export class Call {
       wait: (bytes, waitMs = this.timeoutMs) => {
         const refusal = bytes > this.#account.largestBytes ? hold(bytes) : null;
         return refusal === null
-          ? this.waitIn(holding.lineFor(bytes), () => take(bytes), waitMs)
+          ? this.waitIn(holding.queueFor(bytes), () => take(bytes), waitMs)
           : Promise.reject(refusal);
       },
       release: () => {

@@ -96,7 +96,6 @@ export interface WatchClient {
 export interface WatchSet {
   /** Resolves when all messages are sent and the client has room. Null if that is so now. */
   readonly room: Promise<void> | null;
-  /** Whether a watch has this id. */
   has(id: bigint): boolean;
   /**
    * Sends `created`, and then the events. Rejects if this watch cannot begin; others continue.

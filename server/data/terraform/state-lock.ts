@@ -21,7 +21,6 @@ import { siblingOf, type StateKeys } from "./state-keys.ts";
 const searchedKeysMax = 100_000;
 const statesPrefix = Buffer.from("terraform/{");
 
-/** A lock with its key. */
 interface HeldLock {
   readonly key: Uint8Array;
   readonly record: KeyRecord;

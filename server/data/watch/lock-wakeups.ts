@@ -1,5 +1,4 @@
-import type { NodeId, Revision, ShardId } from "../../../cluster/types.ts";
-import { Revision as makeRevision } from "../../../cluster/types.ts";
+import { type NodeId, Revision, type ShardId } from "../../../cluster/types.ts";
 import { CodecError, decodeWith, encodeWith } from "../../../storage/codec/wire-codec.ts";
 import type { Timers } from "../../base/runtime/timers.ts";
 import type { WatchReader } from "./reader.ts";
@@ -183,6 +182,6 @@ function decodePlace(bytes: Uint8Array): LockPlace {
     if (reader.u8() !== pollMark) {
       throw new CodecError("malformed", "not a poll that waits for a lock");
     }
-    return { lock: reader.bytes(), owner: reader.string(), asked: makeRevision(reader.varuint()) };
+    return { lock: reader.bytes(), owner: reader.string(), asked: Revision(reader.varuint()) };
   }, bytes);
 }

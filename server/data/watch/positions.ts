@@ -1,5 +1,4 @@
-import type { ShardId } from "../../../cluster/types.ts";
-import { ShardId as makeShardId } from "../../../cluster/types.ts";
+import { type ShardId, ShardId as makeShardId } from "../../../cluster/types.ts";
 import type { WatchPosition, WatchPositions } from "../../base/api/service.ts";
 
 /** The position before the first entry of a log. */

@@ -50,7 +50,6 @@ export class WatchService {
     this.wakeups = new LockWakeups({ access, hub, timers, pollsMax });
   }
 
-  /** Number of open watches. */
   get streamCount(): number {
     return this.#streams.size;
   }

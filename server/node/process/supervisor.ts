@@ -35,7 +35,6 @@ export interface SupervisorOptions {
   readonly readAgain: () => Promise<ConfigReading>;
 }
 
-/** The state of one process. */
 type State =
   /** It starts as soon as its identity is known. */
   | { readonly type: "due" }

@@ -92,7 +92,7 @@ export class PortCall extends Call {
     ));
     // A message that is larger than the whole room is read alone.
     const counted = Math.min(bytes, account.largestBytes);
-    return this.waitIn(account.lineFor(counted), () => holding.take(counted), waitMs);
+    return this.waitIn(account.queueFor(counted), () => holding.take(counted), waitMs);
   }
 
   /** Releases the reserved room, except for `keptBytes`. */

@@ -67,7 +67,6 @@ export class HealthExaminer {
     this.#options = options;
   }
 
-  /** Returns the report of this node. */
   report(): Report {
     const { service, instruments, facts } = this.#options;
     return {

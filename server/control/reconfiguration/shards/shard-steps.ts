@@ -69,7 +69,6 @@ export class ShardSteps {
     );
   }
 
-  /** Resolves to the next step, or to null. */
   async next(inputs: StepInputs): Promise<MapCommand | null> {
     const { map, reconfigurations, reports } = inputs;
     const { alignment, clock } = this.#options;

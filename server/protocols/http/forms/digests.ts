@@ -20,7 +20,6 @@ const oldAlgorithms = new Map([
   ["md5", { id: "md5", bytes: 16 }],
 ]);
 
-/** A digest that a client has sent. */
 interface SentDigest {
   readonly header: string;
   readonly algorithm: string;

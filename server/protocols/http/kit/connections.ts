@@ -115,7 +115,6 @@ export class Connections {
     return server.on("secureConnection", (socket) => this.#opened(socket));
   }
 
-  /** Returns the account of a request's connection. */
   accountOf({ socket }: IncomingMessage): Account {
     return this.#connections.get(socket)?.account ?? this.#injected;
   }

@@ -104,7 +104,6 @@ export interface RouteKit {
   readonly advertisedAddress: () => string;
 }
 
-/** A request with its call. */
 interface CallRequest {
   readonly headers: FastifyRequest["headers"];
   readonly exchange: Call;

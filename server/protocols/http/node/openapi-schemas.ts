@@ -9,7 +9,6 @@ const nullSchema = { type: "object", nullable: true, enum: [null] };
  * A schema with a `title` becomes a component with this name. Generated clients use the same name.
  */
 export class OpenApiSchemas {
-  /** The components by name. */
   readonly components: Record<string, unknown> = {};
 
   convert(schema: object): OpenApiObject {

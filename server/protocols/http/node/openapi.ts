@@ -4,7 +4,6 @@ import type { ResponseDocs, RouteDocs } from "../kit/route-kit.ts";
 import { type OpenApiObject, OpenApiSchemas } from "./openapi-schemas.ts";
 import { withDeprecatedNames } from "../deprecated/openapi.ts";
 
-/** A route with its description. */
 interface DescribedRoute {
   readonly access: RouteAccess;
   readonly method: string;
