@@ -770,7 +770,7 @@ data:
         };
       }
 
-      /** Records that a pod stops now. Resolves to false if the list has changed since `version`. */
+      /** Records that a pod stops. Resolves to false if the list has changed since `version`. */
       takeTurn({ name, uid, run, endMs }: Pod, version?: string): Promise<boolean> {
         return this.#record({ [name]: endMs === null ? run : uid }, version);
       }
@@ -933,7 +933,7 @@ data:
     import { Kubernetes, type ReleaseState } from "./kubernetes.ts";
     import { failuresOf, pauses, type World } from "./world.ts";
 
-    /** Time for which a pod whose containers do not fail may be unready, as it is during a start. */
+    /** Time for which a pod whose containers do not fail may be unready, as during a start. */
     const startMs = 300_000;
     const pausesPerRound = 5;
     /** Failed rounds after which the program ends if its node works, and frees its memory. */

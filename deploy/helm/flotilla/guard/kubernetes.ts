@@ -145,7 +145,7 @@ export class Kubernetes {
     };
   }
 
-  /** Records that a pod stops now. Resolves to false if the list has changed since `version`. */
+  /** Records that a pod stops. Resolves to false if the list has changed since `version`. */
   takeTurn({ name, uid, run, endMs }: Pod, version?: string): Promise<boolean> {
     return this.#record({ [name]: endMs === null ? run : uid }, version);
   }

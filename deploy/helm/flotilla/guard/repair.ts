@@ -2,7 +2,7 @@ import { successOf } from "./api.ts";
 import { Kubernetes, type ReleaseState } from "./kubernetes.ts";
 import { failuresOf, pauses, type World } from "./world.ts";
 
-/** Time for which a pod whose containers do not fail may be unready, as it is during a start. */
+/** Time for which a pod whose containers do not fail may be unready, as during a start. */
 const startMs = 300_000;
 const pausesPerRound = 5;
 /** Failed rounds after which the program ends if its node works, and frees its memory. */
