@@ -24,7 +24,6 @@ export const backupCommands = [
   {
     usage: "backup <target>",
     summary: "save one moment of the whole cluster in a directory or in s3://bucket/path",
-    group: "Cluster",
     options: keyFileOption,
     examples: ["flotilla backup backups/monday"],
     load: async () => (await import("./backup/take.ts")).backup,
@@ -32,7 +31,6 @@ export const backupCommands = [
   {
     usage: "backups [target]",
     summary: "list the backups in a target without a cluster, or those of the schedule",
-    group: "Cluster",
     options: { "--json": "the same as -o json" },
     examples: ["flotilla backups backups", "flotilla backups backups --json"],
     loadLocal: async () => (await import("./backup/list.ts")).backups,
@@ -40,7 +38,6 @@ export const backupCommands = [
   {
     usage: "verify <target>",
     summary: "check every byte of a backup and show what it contains; needs no cluster",
-    group: "Cluster",
     options: keyFileOption,
     examples: ["flotilla verify backups/monday", "flotilla verify backups/monday -o json"],
     loadLocal: async () => (await import("./backup/verify.ts")).verify,
@@ -48,7 +45,6 @@ export const backupCommands = [
   {
     usage: "restore [target]",
     summary: "restore a backup into an empty cluster, or bring some of its keys back",
-    group: "Cluster",
     options: {
       "--at <time>":
         'restore a moment of continuous backup: "2026-03-03 10:41", 10:41, "15m ago" or latest',
@@ -78,7 +74,6 @@ export const backupCommands = [
   {
     usage: "promote [target]",
     summary: "open a standby to clients, with the newest state of its target",
-    group: "Cluster",
     options: {
       ...tokenOptions,
       ...revisionOption,
@@ -95,7 +90,6 @@ export const backupCommands = [
   {
     usage: "switchover [target]",
     summary: "close this cluster for writes, and promote its standby without any loss",
-    group: "Cluster",
     options: {
       "--to <endpoints>": "the addresses of the standby",
       "--to-context <name>": "the saved context of the standby",
@@ -109,10 +103,13 @@ export const backupCommands = [
     examples: ["flotilla switchover --to-context west"],
     load: async () => (await import("./standby/switchover-command.ts")).switchover,
   },
+] as const;
+
+/** The command that reads one key from a continuous backup. The help lists it under "Keys". */
+export const historyCommands = [
   {
     usage: "history <key>",
     summary: "list the versions of a key in a continuous backup, with their times",
-    group: "Keys",
     formats: ["table", "json"],
     options: {
       "--from <target>": "the target of the nodes: a directory or s3://bucket/path",

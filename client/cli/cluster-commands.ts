@@ -1,4 +1,3 @@
-const group = "Changes of the cluster";
 const options = { "--dry-run": "only show what would move" };
 
 /** The commands that change the shards, the replication factor and the leader zones. */
@@ -6,7 +5,6 @@ export const shardCommands = [
   {
     usage: "shards add <count>",
     summary: "add shards, which take their keys from the others while clients work",
-    group,
     options,
     examples: ["flotilla shards add 4 --dry-run", "flotilla shards add 1"],
     load: async () => (await import("./changes/shards.ts")).add,
@@ -14,7 +12,6 @@ export const shardCommands = [
   {
     usage: "shards remove <shard...>",
     summary: "give the keys of shards to the others, and remove these shards",
-    group,
     options,
     examples: ["flotilla shards remove 7 8 --dry-run", "flotilla shards remove 9"],
     load: async () => (await import("./changes/shards.ts")).remove,
@@ -22,14 +19,12 @@ export const shardCommands = [
   {
     usage: "replicas",
     summary: "print the replication factor; `replicas set` changes it",
-    group,
     examples: ["flotilla replicas"],
     load: async () => (await import("./changes/shards.ts")).showFactor,
   },
   {
     usage: "replicas set <count>",
     summary: "give every shard this number of replicas, while clients work",
-    group,
     options,
     examples: ["flotilla replicas set 3 --dry-run", "flotilla replicas set 3"],
     load: async () => (await import("./changes/shards.ts")).setFactor,
@@ -37,21 +32,18 @@ export const shardCommands = [
   {
     usage: "leaders",
     summary: "show the zones in which leaders should be, or auto",
-    group,
     examples: ["flotilla leaders"],
     load: async () => (await import("./changes/leaders.ts")).show,
   },
   {
     usage: "leaders set <zones...>",
     summary: "keep leaders in these zones, the most preferred first, as in eu-1,eu-2",
-    group,
     examples: ["flotilla leaders set default"],
     load: async () => (await import("./changes/leaders.ts")).set,
   },
   {
     usage: "leaders auto",
     summary: "prefer no zone, so that leaders stay near their majority",
-    group,
     examples: ["flotilla leaders auto"],
     load: async () => (await import("./changes/leaders.ts")).auto,
   },
@@ -62,7 +54,6 @@ export const namespaceCommands = [
   {
     usage: "namespace create <name>",
     summary: "create a store for etcd clients, or change its settings",
-    group,
     options: {
       "--quota <size>": "refuse puts when all versions together have this size (2GiB)",
       "--history <duration>": "compact versions of this age; with 0, only clients compact (1h)",
@@ -73,14 +64,12 @@ export const namespaceCommands = [
   {
     usage: "namespace list",
     summary: "list all namespaces with their sizes and settings",
-    group,
     examples: ["flotilla namespace list"],
     load: async () => (await import("./changes/namespaces.ts")).list,
   },
   {
     usage: "namespace delete <name>",
     summary: "delete a namespace with all its keys",
-    group,
     options: { "--yes": "do not ask; required without a terminal" },
     examples: ["flotilla namespace delete vault --yes"],
     load: async () => (await import("./changes/namespaces.ts")).remove,

@@ -1,4 +1,4 @@
-import { backupCommands } from "./backup-commands.ts";
+import { backupCommands, historyCommands } from "./backup-commands.ts";
 import type { Input } from "./base/input.ts";
 import { namespaceCommands, shardCommands } from "./cluster-commands.ts";
 import type { Connection } from "./connect/settings.ts";
@@ -8,13 +8,6 @@ export interface CommandDescription {
   /** Name and arguments: `<required>`, `[optional]`, `[any...]`. A name can have two words. */
   readonly usage: string;
   readonly summary: string;
-  readonly group:
-    | "Keys"
-    | "Coordination"
-    | "Cluster"
-    | "Changes of the cluster"
-    | "Users"
-    | "This machine";
   /** Flags of this command with their descriptions, without the common flags. */
   readonly options?: Readonly<Record<string, string>>;
   /** The values that `-o` may have, if the command does not have all formats. */
@@ -79,7 +72,6 @@ const keyCommands: readonly (CommandDescription | LocalCommandDescription)[] = [
   {
     usage: "put <key> [value]",
     summary: "store a value: text, @file, or the standard input",
-    group: "Keys",
     options: { ...ttlOption, "--type <type>": "content type", ...emptyOption },
     examples: [
       "flotilla put greeting hello",
@@ -91,7 +83,6 @@ const keyCommands: readonly (CommandDescription | LocalCommandDescription)[] = [
   {
     usage: "get <key>",
     summary: "print a value",
-    group: "Keys",
     options: {
       "--stale": "accept an older value, which the nearest node can return at once",
       "--max-staleness <time>": "like --stale, but accept no value that is older than this",
@@ -104,7 +95,6 @@ const keyCommands: readonly (CommandDescription | LocalCommandDescription)[] = [
   {
     usage: "ls [prefix]",
     summary: "list keys",
-    group: "Keys",
     options: {
       "--limit <n>": "list at most this number of keys",
       "--reverse": "begin with the last key",
@@ -126,7 +116,6 @@ const keyCommands: readonly (CommandDescription | LocalCommandDescription)[] = [
   {
     usage: "incr <key> [by]",
     summary: "add to a number and print the sum",
-    group: "Keys",
     options: ttlOption,
     examples: ["flotilla incr visits", "flotilla incr visits 10"],
     load: async () => (await import("./keys/keys.ts")).incr,
@@ -134,7 +123,6 @@ const keyCommands: readonly (CommandDescription | LocalCommandDescription)[] = [
   {
     usage: "cas <key> <revision> [value]",
     summary: "store a value if the key has this revision, or if it does not exist (revision none)",
-    group: "Keys",
     options: emptyOption,
     examples: ["flotilla cas leader none n1"],
     load: async () => (await import("./keys/keys.ts")).cas,
@@ -143,7 +131,6 @@ const keyCommands: readonly (CommandDescription | LocalCommandDescription)[] = [
     usage: "txn [file]",
     formats: ["json", "raw"],
     summary: "run a transaction in JSON, which compares and writes several keys atomically",
-    group: "Keys",
     examples: [
       `echo '{"compare": [{"key": "{u1}name", "exists": false}], "success": [{"op": "put", "key": "{u1}name", "value": "Ada"}]}' | flotilla txn`,
       `echo '{"compare": [{"key": "stock", "is": ">=", "number": 0}], "success": [{"op": "increment", "key": "stock"}, {"op": "increment", "key": "deliveries"}]}' | flotilla txn`,
@@ -153,7 +140,6 @@ const keyCommands: readonly (CommandDescription | LocalCommandDescription)[] = [
   {
     usage: "watch [prefix]",
     summary: "print changes as they happen",
-    group: "Keys",
     options: { "--initial": "print the existing entries first", ...countOption, ...largeOption },
     examples: ["flotilla watch session/ --initial --count 1"],
     load: async () => (await import("./keys/watch.ts")).watch,
@@ -162,7 +148,6 @@ const keyCommands: readonly (CommandDescription | LocalCommandDescription)[] = [
     usage: "export [prefix]",
     formats: ["json", "raw"],
     summary: "print keys with their values, one JSON document per line",
-    group: "Keys",
     options: {
       "--stale": "include shards that have lost their majority; values may be older",
       "--snapshot":
@@ -178,7 +163,6 @@ const keyCommands: readonly (CommandDescription | LocalCommandDescription)[] = [
     usage: "import [file]",
     summary:
       "store the keys of an export, of a running etcd, or of a file from Consul, JSON, .env or CSV",
-    group: "Keys",
     options: {
       "--format <format>": "ndjson, etcd, consul, json, env or csv; recognised if not given",
       "--prefix <text>": "put this text before every key",
@@ -204,7 +188,6 @@ const keyCommands: readonly (CommandDescription | LocalCommandDescription)[] = [
   {
     usage: "del [keys...]",
     summary: "delete keys; in a script, --prefix deletes without asking",
-    group: "Keys",
     options: {
       "--prefix <text>": "delete all keys that begin with this text",
       "--key64": "the keys are given in base64url, for those that are not UTF-8",
@@ -218,20 +201,15 @@ const keyCommands: readonly (CommandDescription | LocalCommandDescription)[] = [
     ],
     load: async () => (await import("./keys/keys.ts")).del,
   },
-];
-
-const terraformCommands: readonly CommandDescription[] = [
   {
     usage: "terraform versions <state>",
     summary: "list the last 20 versions of a state",
-    group: "Keys",
     examples: ["flotilla terraform versions team-a/network"],
     load: async () => (await import("./terraform/versions.ts")).list,
   },
   {
     usage: "terraform restore <state> <version>",
     summary: "bring back a version of a state; the replaced one stays as a version",
-    group: "Keys",
     options: { "--lock-id <id>": "the ID of the state's lock, if you hold it" },
     examples: ["flotilla terraform restore team-a/network 1"],
     load: async () => (await import("./terraform/versions.ts")).restore,
@@ -243,7 +221,6 @@ const coordinationCommands: readonly CommandDescription[] = [
     usage: "lock <name> [command...]",
     formats: ["table", "raw"],
     summary: "run a command while this machine holds a lock",
-    group: "Coordination",
     options: lockOptions,
     examples: [
       "flotilla lock nightly -- echo the backup runs here",
@@ -255,7 +232,6 @@ const coordinationCommands: readonly CommandDescription[] = [
     usage: "elect <name> [command...]",
     formats: ["table", "raw"],
     summary: "run a command on one machine at a time; another one takes over if it fails",
-    group: "Coordination",
     options: lockOptions,
     examples: ["flotilla elect scheduler -- echo this machine leads"],
     load: async () => (await import("./locks/locks.ts")).elect,
@@ -263,17 +239,12 @@ const coordinationCommands: readonly CommandDescription[] = [
   {
     usage: "locks [prefix]",
     summary: "list the locks that are held, and by whom",
-    group: "Coordination",
     examples: ["flotilla locks"],
     load: async () => (await import("./locks/locks.ts")).locks,
   },
-];
-
-const queueCommands: readonly CommandDescription[] = [
   {
     usage: "enqueue <prefix> [value]",
     summary: "add a job to a queue, which is all keys with a prefix",
-    group: "Coordination",
     options: {
       "--delay <duration>": "let no worker start the job before this time has passed",
       "--at <time>": "or before this time of day, such as 09:00 or 2027-03-01T09:00:00Z",
@@ -291,7 +262,6 @@ const queueCommands: readonly CommandDescription[] = [
     usage: "work <prefix> <command...>",
     formats: ["table", "raw"],
     summary: "run a command for each job of a queue, with the job as its standard input",
-    group: "Coordination",
     options: {
       "--ttl <duration>": "time after which another machine gets the job if this one fails (10s)",
       "--attempts <n>": "after this number of failures, move a job to the prefix of --failed",
@@ -313,7 +283,6 @@ const queueCommands: readonly CommandDescription[] = [
   {
     usage: "queue <prefix>",
     summary: "count the jobs of a queue that are waiting, delayed and taken",
-    group: "Coordination",
     options: {
       "--jobs": "list the jobs with their attempts and last errors",
       "--limit <n>": "list at most this number of jobs (1000 in a table)",
@@ -324,7 +293,6 @@ const queueCommands: readonly CommandDescription[] = [
   {
     usage: "requeue <from> <to>",
     summary: "move dead letters back to a queue, with fresh attempts",
-    group: "Coordination",
     options: { "--job <key>": "move only the job with this key" },
     examples: [
       "flotilla requeue mail-failed/ mail/ --job mail-failed/17",
@@ -338,7 +306,6 @@ const clusterCommands: readonly CommandDescription[] = [
   {
     usage: "status",
     summary: "show what is wrong or risky, and the state of each node",
-    group: "Cluster",
     options: { "--wait <state>": "first wait until the cluster is `healthy`, or --timeout (10m)" },
     examples: ["flotilla status", "flotilla status --wait healthy --timeout 10m"],
     load: async () => (await import("./health/status.ts")).status,
@@ -346,21 +313,18 @@ const clusterCommands: readonly CommandDescription[] = [
   {
     usage: "shards",
     summary: "list all shards with their replicas; `shards add` and `remove` change them",
-    group: "Cluster",
     examples: ["flotilla shards"],
     load: async () => (await import("./health/status.ts")).shards,
   },
   {
     usage: "locate <key>",
     summary: "show the shard and the nodes of a key",
-    group: "Cluster",
     examples: ["flotilla locate '{u1}name'"],
     load: async () => (await import("./health/status.ts")).locate,
   },
   {
     usage: "top",
     summary: "show the load of nodes and shards, updated continuously",
-    group: "Cluster",
     options: { "--interval <duration>": "time between two updates (2s)", ...countOption },
     examples: ["flotilla top --interval 1s --count 1"],
     load: async () => (await import("./health/top.ts")).top,
@@ -368,21 +332,18 @@ const clusterCommands: readonly CommandDescription[] = [
   {
     usage: "usage",
     summary: "show the operations and bytes of each user",
-    group: "Cluster",
     examples: ["flotilla usage"],
     load: async () => (await import("./health/usage.ts")).usage,
   },
   {
     usage: "hot-keys",
     summary: "show the keys that get the most requests",
-    group: "Cluster",
     examples: ["flotilla hot-keys"],
     load: async () => (await import("./health/status.ts")).hotKeys,
   },
   {
     usage: "events",
     summary: "print what happens in the cluster, such as lost nodes and new leaders",
-    group: "Cluster",
     options: countOption,
     examples: ["flotilla events --count 1"],
     load: async () => (await import("./health/events.ts")).events,
@@ -390,7 +351,6 @@ const clusterCommands: readonly CommandDescription[] = [
   {
     usage: "bench",
     summary: "measure writes and reads",
-    group: "Cluster",
     options: {
       "--duration <duration>": "time for each kind of request (5s)",
       "--callers <n>": "requests at the same time (16)",
@@ -402,7 +362,6 @@ const clusterCommands: readonly CommandDescription[] = [
   {
     usage: "compact [node...]",
     summary: "remove deleted data from the disks now, on one node after the other",
-    group: "Cluster",
     examples: ["flotilla compact n1"],
     load: async () => (await import("./health/compact.ts")).compact,
   },
@@ -410,7 +369,6 @@ const clusterCommands: readonly CommandDescription[] = [
     usage: "doctor [file]",
     summary:
       "list what is wrong or risky, and write a file for bug reports, without keys and values",
-    group: "Cluster",
     examples: ["flotilla doctor report.json"],
     load: async () => (await import("./health/doctor.ts")).doctor,
   },
@@ -423,7 +381,6 @@ const changeCommands: readonly CommandDescription[] = [
   {
     usage: "drain [node]",
     summary: "move all replicas away from a node; stop it when status shows it as drained",
-    group: "Changes of the cluster",
     options: vacateOptions,
     examples: ["flotilla drain --machine n2 --dry-run", "flotilla drain n2"],
     load: async () => (await import("./changes/nodes.ts")).drain,
@@ -431,7 +388,6 @@ const changeCommands: readonly CommandDescription[] = [
   {
     usage: "undrain [node]",
     summary: "let a drained node have replicas again",
-    group: "Changes of the cluster",
     options: machineOption,
     examples: ["flotilla undrain n2"],
     load: async () => (await import("./changes/nodes.ts")).undrain,
@@ -439,7 +395,6 @@ const changeCommands: readonly CommandDescription[] = [
   {
     usage: "can-stop [node...]",
     summary: "ask whether nodes can be stopped together now; exits with 1 if not",
-    group: "Changes of the cluster",
     options: { "--machine <name>": "ask for all nodes of this machine" },
     examples: ["flotilla can-stop n2", "flotilla can-stop --machine n2"],
     load: async () => (await import("./changes/nodes.ts")).canStop,
@@ -447,14 +402,12 @@ const changeCommands: readonly CommandDescription[] = [
   {
     usage: "transfer <shard> <node>",
     summary: "make a node the leader of a shard or a namespace; it must have a replica",
-    group: "Changes of the cluster",
     examples: ["flotilla transfer 0 n1"],
     load: async () => (await import("./changes/nodes.ts")).transfer,
   },
   {
     usage: "remove [node]",
     summary: "drain a node, then remove it from the cluster",
-    group: "Changes of the cluster",
     options: vacateOptions,
     examples: ["flotilla remove n2"],
     load: async () => (await import("./changes/nodes.ts")).remove,
@@ -462,28 +415,24 @@ const changeCommands: readonly CommandDescription[] = [
   {
     usage: "jobs [id]",
     summary: "list the changes of the cluster, or follow one until it ends",
-    group: "Changes of the cluster",
     examples: ["flotilla jobs", "flotilla jobs 1"],
     load: async () => (await import("./changes/nodes.ts")).jobs,
   },
   {
     usage: "cancel <job>",
     summary: "cancel a change; finished moves stay",
-    group: "Changes of the cluster",
     examples: ["flotilla cancel 1"],
     load: async () => (await import("./changes/nodes.ts")).cancel,
   },
   {
     usage: "recover plan",
     summary: "show the shards that have lost their majority, and what a recovery may lose",
-    group: "Changes of the cluster",
     examples: ["flotilla recover plan"],
     load: async () => (await import("./recovery/recover.ts")).plan,
   },
   {
     usage: "recover apply <plan>",
     summary: "ban the lost nodes and restart shards from their survivors; can lose writes",
-    group: "Changes of the cluster",
     options: {
       "--empty <shards>": "give up all keys of these shards without a survivor, as 3,7",
       "--half-loaded <shards>": "open these shards without all keys of a restore, as 3,7",
@@ -495,7 +444,6 @@ const changeCommands: readonly CommandDescription[] = [
   {
     usage: "recover check",
     summary: "read all large values, and list those that have lost a part",
-    group: "Changes of the cluster",
     examples: ["flotilla recover check"],
     load: async () => (await import("./recovery/recover.ts")).check,
   },
@@ -517,7 +465,6 @@ const accessCommands: readonly CommandDescription[] = [
     usage: "role put <name> [grants...]",
     summary:
       "create a role, or replace its grants: PREFIX=read,write,lock,watch for keys; metrics or admin for the cluster",
-    group: "Users",
     examples: [
       "flotilla role put app app/=read,write,watch config/=read",
       "flotilla role put monitoring metrics",
@@ -527,21 +474,18 @@ const accessCommands: readonly CommandDescription[] = [
   {
     usage: "role list",
     summary: "list all roles except admin, which may do everything",
-    group: "Users",
     examples: ["flotilla role list"],
     load: async () => (await import("./access/access.ts")).listRoles,
   },
   {
     usage: "user put <name> [roles...]",
     summary: "create a user, or replace its roles",
-    group: "Users",
     examples: ["flotilla user put shop app"],
     load: async () => (await import("./access/access.ts")).putUser,
   },
   {
     usage: "user limit <name>",
     summary: "replace the limit of a user; a rate that you leave out becomes unlimited",
-    group: "Users",
     options: {
       "--operations <n>": "operations per second on each node",
       "--bytes <size>": "bytes per second on each node, such as 20MiB",
@@ -556,35 +500,30 @@ const accessCommands: readonly CommandDescription[] = [
   {
     usage: "login add <user> <issuer> <claims...>",
     summary: "let JWTs of an issuer act for a user, if they have all claims: NAME=VALUE",
-    group: "Users",
     examples: ["flotilla login add shop corp groups=platform"],
     load: async () => (await import("./access/access.ts")).addLogin,
   },
   {
     usage: "login list [user]",
     summary: "list the login rules of a user, or of all users",
-    group: "Users",
     examples: ["flotilla login list"],
     load: async () => (await import("./access/access.ts")).listLogins,
   },
   {
     usage: "login delete <user> <id>",
     summary: "delete a login rule; its watches and waits end at once",
-    group: "Users",
     examples: ["flotilla login delete shop 1"],
     load: async () => (await import("./access/access.ts")).deleteLogin,
   },
   {
     usage: "user list",
     summary: "list all users",
-    group: "Users",
     examples: ["flotilla user list"],
     load: async () => (await import("./access/access.ts")).listUsers,
   },
   {
     usage: "token create <user>",
     summary: "create a token for a user, and print it; a user can have two",
-    group: "Users",
     options: { "--ttl <duration>": "time after which the token expires, such as 90d" },
     examples: ["flotilla token create shop --ttl 90d > shop.token"],
     load: async () => (await import("./access/access.ts")).createToken,
@@ -592,35 +531,30 @@ const accessCommands: readonly CommandDescription[] = [
   {
     usage: "user show <name>",
     summary: "show a user with its roles, tokens, login rules and limit",
-    group: "Users",
     examples: ["flotilla user show shop"],
     load: async () => (await import("./access/access.ts")).showUser,
   },
   {
     usage: "token revoke <user> <id>",
     summary: "revoke a token; its watches and waits end at once",
-    group: "Users",
     examples: ["flotilla token revoke shop 1"],
     load: async () => (await import("./access/access.ts")).revokeToken,
   },
   {
     usage: "user delete <name>",
     summary: "delete a user with its tokens, login rules and limit",
-    group: "Users",
     examples: ["flotilla user delete shop"],
     load: async () => (await import("./access/access.ts")).deleteUser,
   },
   {
     usage: "role delete <name>",
     summary: "delete a role that no user has",
-    group: "Users",
     examples: ["flotilla role delete app"],
     load: async () => (await import("./access/access.ts")).deleteRole,
   },
   {
     usage: "whoami",
     summary: "show your user and your permissions",
-    group: "Users",
     examples: ["flotilla whoami"],
     load: async () => (await import("./access/access.ts")).whoami,
   },
@@ -630,7 +564,6 @@ const localCommands: readonly LocalCommandDescription[] = [
   {
     usage: "context [name]",
     summary: "save the connection to a cluster, switch to a saved cluster, or list all",
-    group: "This machine",
     examples: [
       "flotilla context home --endpoints localhost:8081,localhost:8082",
       "flotilla context home",
@@ -640,20 +573,20 @@ const localCommands: readonly LocalCommandDescription[] = [
   },
 ];
 
-/** All commands. */
-export const commands: readonly (CommandDescription | LocalCommandDescription)[] = [
-  ...keyCommands,
-  ...terraformCommands,
-  ...coordinationCommands,
-  ...queueCommands,
-  ...clusterCommands,
-  ...backupCommands,
-  ...changeCommands,
-  ...shardCommands,
-  ...namespaceCommands,
-  ...accessCommands,
-  ...localCommands,
+/** All commands, each with its heading in the help. */
+export const commands = [
+  ...inGroup("Keys", keyCommands),
+  ...inGroup("Coordination", coordinationCommands),
+  ...inGroup("Cluster", [...clusterCommands, ...backupCommands]),
+  ...inGroup("Keys", historyCommands),
+  ...inGroup("Changes of the cluster", [...changeCommands, ...shardCommands, ...namespaceCommands]),
+  ...inGroup("Users", accessCommands),
+  ...inGroup("This machine", localCommands),
 ];
+
+function inGroup(group: string, all: readonly (CommandDescription | LocalCommandDescription)[]) {
+  return all.map((command) => ({ ...command, group }));
+}
 
 /** Options that all commands have. */
 export const commonOptions: Readonly<Record<string, string>> = {
