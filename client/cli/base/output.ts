@@ -121,6 +121,20 @@ export function report(input: Input, document: object, sentence: string | null):
   }
 }
 
+/** Prints a list: as JSON with `-o json`, and otherwise as a table. */
+export async function printList(
+  input: Input,
+  document: object,
+  head: readonly string[],
+  rows: readonly (readonly string[])[],
+): Promise<void> {
+  if (formatOf(input) === "json") {
+    printJson(document);
+  } else {
+    await printTable(head, rows);
+  }
+}
+
 /** Prints a JSON document, with indentation if the output is a terminal. */
 export function printJson(document: unknown): void {
   print(JSON.stringify(document, null, process.stdout.isTTY ? 2 : undefined));

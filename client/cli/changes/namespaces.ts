@@ -3,16 +3,7 @@ import { jsonOf } from "../../../cluster/documents/schema.ts";
 import { deleteNamespace, type NamespaceInfo } from "../../calls/admin/namespaces.ts";
 import { Exit, exitCodes } from "../base/failure.ts";
 import { durationOf, UsageError, type Input } from "../base/input.ts";
-import {
-  confirmOrExit,
-  formatOf,
-  note,
-  printJson,
-  printTable,
-  report,
-  sizeText,
-  timeText,
-} from "../base/output.ts";
+import { confirmOrExit, note, printList, report, sizeText, timeText } from "../base/output.ts";
 import type { Connection } from "../connect/settings.ts";
 
 /** Creates a namespace, or changes its settings. */
@@ -32,11 +23,7 @@ export async function create(input: Input, { client }: Connection): Promise<void
 /** Lists all namespaces with their settings and counters. */
 export async function list(input: Input, { client }: Connection): Promise<void> {
   const all = await client.namespaces.list();
-  if (formatOf(input) === "json") {
-    printJson(all.map(jsonNamespace));
-    return;
-  }
-  await printTable(
+  await printList(input, all.map(jsonNamespace), 
     ["namespace", "state", "shard", "revision", "keys", "leases", "used", "quota", "history"],
     all.map((each) => [
       each.name,

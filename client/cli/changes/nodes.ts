@@ -7,7 +7,7 @@ import { callJson, type Caller } from "../../connection/caller.ts";
 import * as wire from "../../connection/http/wire.ts";
 import { Exit, exitCodes } from "../base/failure.ts";
 import { UsageError, type Input } from "../base/input.ts";
-import { formatOf, note, print, printJson, printTable, report } from "../base/output.ts";
+import { formatOf, note, print, printJson, printList, report } from "../base/output.ts";
 import type { Connection } from "../connect/settings.ts";
 import { follow, runReconfigurations } from "./follow.ts";
 import { changeText, movesText, reconfigurationOf } from "./reconfiguration-text.ts";
@@ -87,14 +87,10 @@ export async function jobs(input: Input, { caller }: Connection): Promise<void> 
     return;
   }
   const all = wire.listOf((await callJson(caller, "GET", wire.paths.jobs))["jobs"]);
-  if (formatOf(input) === "json") {
-    printJson(all);
-    return;
-  }
   const listed = all.map(reconfigurationOf);
   // Scripts count columns, so this one comes last.
   const hasChanges = listed.some((it) => changeText(it) !== "");
-  await printTable(
+  await printList(input, all, 
     ["job", "kind", "node", "state", "moves", "waits for", ...(hasChanges ? ["change"] : [])],
     listed.map((it) => [
       String(it.id),

@@ -1,7 +1,7 @@
 import { resolve } from "node:path";
 import { Exit, exitCodes } from "../base/failure.ts";
 import { UsageError, type Input } from "../base/input.ts";
-import { formatOf, note, printJson, printTable, report } from "../base/output.ts";
+import { note, printList, report } from "../base/output.ts";
 import { contextMembers, contextPath, readContexts, writeContexts } from "./context-file.ts";
 
 /**
@@ -64,11 +64,7 @@ async function list(input: Input): Promise<void> {
     endpoints: String(endpoints),
     is_current: name === current,
   }));
-  if (formatOf(input) === "json") {
-    printJson(rows);
-    return;
-  }
-  await printTable(
+  await printList(input, rows, 
     ["context", "endpoints", ""],
     rows.map((row) => [row.name, row.endpoints, row.is_current ? "in use" : ""]),
   );

@@ -1,7 +1,7 @@
 import { compact as compactNodes, type Compaction } from "../../calls/admin/compaction.ts";
 import { describeFailure, Exit } from "../base/failure.ts";
 import type { Input } from "../base/input.ts";
-import { formatOf, printJson, printTable, sizeText } from "../base/output.ts";
+import { formatOf, printList, sizeText } from "../base/output.ts";
 import type { Connection } from "../connect/settings.ts";
 
 const clearLine = "\r\x1b[K";
@@ -17,21 +17,11 @@ export async function compact(input: Input, { caller }: Connection): Promise<voi
     ...(input.rest.length > 0 ? { nodes: input.rest } : {}),
     onProgress: (nodeId, progress) => show(`Compacting ${nodeId}: ${Math.floor(100 * progress)}%`),
   }).finally(() => show(""));
-  if (formatOf(input) === "json") {
-    printJson({ nodes: results.map(jsonResult) });
-  } else {
-    const size = formatOf(input) === "table" ? sizeText : String;
-    await printTable(
-      ["node", "before", "after"],
-      results
-        .filter((result) => result.ok)
-        .map(({ nodeId, beforeBytes, afterBytes }) => [
-          nodeId,
-          size(beforeBytes),
-          size(afterBytes),
-        ]),
-    );
-  }
+  const size = formatOf(input) === "table" ? sizeText : String;
+  const rows = results
+    .filter((result) => result.ok)
+    .map(({ nodeId, beforeBytes, afterBytes }) => [nodeId, size(beforeBytes), size(afterBytes)]);
+  await printList(input, { nodes: results.map(jsonResult) }, ["node", "before", "after"], rows);
   const failed = results.filter((result) => !result.ok);
   if (failed[0] !== undefined) {
     const lines = failed.map(

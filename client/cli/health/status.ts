@@ -14,17 +14,7 @@ import { keyOf, locatePath, paths, text } from "../../connection/http/wire.ts";
 import { printBackups, readBackups } from "../backup/history.ts";
 import { describeFailure, Exit, exitCodes } from "../base/failure.ts";
 import { UsageError, type Input } from "../base/input.ts";
-import {
-  bold,
-  formatOf,
-  mark,
-  note,
-  print,
-  printJson,
-  printTable,
-  sizeText,
-  timeText,
-} from "../base/output.ts";
+import { bold, formatOf, mark, note, print, printJson, printList, printTable, sizeText, timeText } from "../base/output.ts";
 import type { Connection } from "../connect/settings.ts";
 import { examinationText, examine, sentencesOf, type Examination } from "./examine.ts";
 import { readCluster } from "./read-cluster.ts";
@@ -169,12 +159,8 @@ export async function shards(input: Input, { caller }: Connection): Promise<void
     const message = "the node does not know its cluster yet: `flotilla status` says why";
     throw new Exit(exitCodes.unavailable, message);
   }
-  if (formatOf(input) === "json") {
-    printJson(plain(state).shards);
-    return;
-  }
   const hasNames = state.shards.some(({ namespace }) => namespace !== undefined);
-  await printTable(
+  await printList(input, plain(state).shards, 
     [
       "shard",
       "leader",
@@ -225,12 +211,8 @@ export async function locate(input: Input, { caller }: Connection): Promise<void
 /** Shows the keys that receive a large part of the requests to their shard. */
 export async function hotKeys(input: Input, { caller }: Connection): Promise<void> {
   const document = await callJson(caller, "GET", paths.hotKeys);
-  if (formatOf(input) === "json") {
-    printJson(document);
-    return;
-  }
   const percent = (share: number): string => `${Math.round(100 * share)} %`;
-  await printTable(
+  await printList(input, document, 
     ["key", "of its shard's requests", "shard", "of all requests"],
     resultOf(hotKeysSchema, document).keys.map((hot) => [
       Buffer.from(keyOf(hot)).toString(),

@@ -1,6 +1,6 @@
 import { randomBytes } from "node:crypto";
 import type { Input } from "../base/input.ts";
-import { formatOf, printJson, printTable, timeText } from "../base/output.ts";
+import { printList, timeText } from "../base/output.ts";
 import type { Connection } from "../connect/settings.ts";
 
 /** Measures writes and reads of small values, and removes them afterwards. */
@@ -22,11 +22,7 @@ export async function bench(input: Input, { client }: Connection): Promise<void>
   });
   await Promise.all([...keys].map((key) => client.delete(key)));
   const results = { writes, reads };
-  if (formatOf(input) === "json") {
-    printJson(results);
-    return;
-  }
-  await printTable(
+  await printList(input, results, 
     ["", "per second", "median", "99 %", "longest"],
     Object.entries(results).map(([name, { per_second: rate, ...times }]) => [
       name,

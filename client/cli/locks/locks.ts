@@ -9,15 +9,7 @@ import type { RetryOptions } from "../../recipes/locks/lock-requests.ts";
 import { acquire, type Lock } from "../../recipes/locks/lock.ts";
 import { Exit, exitCodes } from "../base/failure.ts";
 import type { Input } from "../base/input.ts";
-import {
-  formatOf,
-  keyText,
-  note,
-  noteConnection,
-  printJson,
-  printTable,
-  write,
-} from "../base/output.ts";
+import { keyText, note, noteConnection, printList, write } from "../base/output.ts";
 import type { Connection } from "../connect/settings.ts";
 import { Interrupts } from "../watchdog/interrupts.ts";
 import { Runner, type ProgramEnd } from "../watchdog/runner.ts";
@@ -137,11 +129,7 @@ export async function locks(input: Input, { caller }: Connection): Promise<void>
     holder: holderOf(item),
     waiting: listOf(item["waiters"]).length,
   }));
-  if (formatOf(input) === "json") {
-    printJson(held);
-    return;
-  }
-  await printTable(
+  await printList(input, held, 
     ["lock", "owner", "token", "value", "waiting"],
     held.map(({ name, holder, waiting }) => [
       name,

@@ -2,18 +2,7 @@ import { counted } from "../../../cluster/plural.ts";
 import { lacksSeparator } from "../../base/warnings.ts";
 import { Exit, exitCodes } from "../base/failure.ts";
 import type { Input } from "../base/input.ts";
-import {
-  formatOf,
-  keyJson,
-  keyText,
-  note,
-  print,
-  printJson,
-  printTable,
-  report,
-  timeText,
-  write,
-} from "../base/output.ts";
+import { formatOf, keyJson, keyText, note, print, printList, printTable, report, timeText, write } from "../base/output.ts";
 import type { Connection } from "../connect/settings.ts";
 import { storeArgument } from "../formats/large-values.ts";
 
@@ -63,11 +52,7 @@ export async function queue(input: Input, connection: Connection): Promise<void>
   }
   input.refuse(["limit"], "needs --jobs");
   const counts = await connection.client.queue(input.argument(0));
-  if (formatOf(input) === "json") {
-    printJson(counts);
-  } else {
-    await printTable(Object.keys(counts), [Object.values(counts).map(String)]);
-  }
+  await printList(input, counts, Object.keys(counts), [Object.values(counts).map(String)]);
 }
 
 async function listJobs(input: Input, { client }: Connection): Promise<void> {

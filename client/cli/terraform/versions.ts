@@ -2,7 +2,7 @@ import { terraformVersionSchema } from "../../../cluster/documents/resources.ts"
 import { jsonOf } from "../../../cluster/documents/schema.ts";
 import { Exit, exitCodes } from "../base/failure.ts";
 import { UsageError, type Input } from "../base/input.ts";
-import { formatOf, printJson, printTable, report, sizeText } from "../base/output.ts";
+import { printList, report, sizeText } from "../base/output.ts";
 import type { Connection } from "../connect/settings.ts";
 
 /** Lists the versions of a state. */
@@ -13,11 +13,7 @@ export async function list(input: Input, { client }: Connection): Promise<void> 
     const advice = "`flotilla ls terraform/` shows the names in braces";
     throw new Exit(exitCodes.notFound, `there is no state ${name}; ${advice}`);
   }
-  if (formatOf(input) === "json") {
-    printJson(versions.map((each) => jsonOf(terraformVersionSchema, each)));
-    return;
-  }
-  await printTable(
+  await printList(input, versions.map((each) => jsonOf(terraformVersionSchema, each)), 
     ["version", "current", "written", "serial", "size", "key"],
     versions.map((each) => [
       each.version,
