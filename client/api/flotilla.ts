@@ -434,7 +434,7 @@ export class FlotillaClient implements AsyncDisposable {
    * people that are present. Delete it with `end`, or use `await using`.
    */
   announce(key: string, value: Value, ttl: Duration = "15s"): Promise<Announcement> {
-    return announce(this.#caller, key, value, ttl);
+    return announce(this.#caller, key, value, ttl, () => this.delete(key));
   }
 
   /**

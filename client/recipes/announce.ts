@@ -2,7 +2,7 @@ import { afterChange, hasCode } from "../base/errors.ts";
 import { after, milliseconds, now, onAbort, type Duration, type Timer } from "../base/time.ts";
 import { encodeValue, keyBytes, type Value } from "../base/values.ts";
 import { putValue } from "../calls/keys/put.ts";
-import { deleteKey, touch } from "../calls/keys/write.ts";
+import { touch } from "../calls/keys/write.ts";
 import { isStreamed } from "../calls/large/source.ts";
 import type { Caller } from "../connection/caller.ts";
 import { groupPath, parseDocument, ttlText } from "../connection/http/wire.ts";
@@ -100,6 +100,7 @@ export async function announce(
   key: string,
   value: Value,
   ttl: Duration,
+  remove: KeepAlive["remove"],
 ): Promise<Announcement> {
   const ttlMs = milliseconds(ttl);
   // A renewal stores the value of this call again, even if the program has changed it.
@@ -118,7 +119,7 @@ export async function announce(
         await store();
       }
     },
-    remove: () => deleteKey(caller, key, {}),
+    remove,
   });
 }
 
