@@ -92,6 +92,16 @@ export function hasCode(error: unknown, ...codes: readonly string[]): error is F
   return error instanceof FlotillaError && codes.includes(error.code);
 }
 
+/** Returns a handler for `catch`. It gives null for these codes, and throws any other error. */
+export function nullOn(...codes: readonly string[]): (error: unknown) => null {
+  return (error) => {
+    if (!hasCode(error, ...codes)) {
+      throw error;
+    }
+    return null;
+  };
+}
+
 /**
  * Returns whether an error depends on the state of the key. The cluster gives the same answer to
  * all attempts with one idempotency key, so such an error is also the result of the earlier ones.

@@ -1,4 +1,4 @@
-import { afterChange, hasCode } from "../base/errors.ts";
+import { afterChange, hasCode, nullOn } from "../base/errors.ts";
 import { after, milliseconds, now, onAbort, type Duration, type Timer } from "../base/time.ts";
 import { encodeValue, keyBytes, type Value } from "../base/values.ts";
 import { putValue } from "../calls/keys/put.ts";
@@ -59,11 +59,7 @@ export class Announcement implements AsyncDisposable {
       this.#forget();
       // Wait for a running renewal. Otherwise, it could store the keys again after their deletion.
       await this.#renewing;
-      await this.#keepAlive.remove().catch((error: unknown) => {
-        if (!hasCode(error, "closed")) {
-          throw error;
-        }
-      });
+      await this.#keepAlive.remove().catch(nullOn("closed"));
     }
   }
 

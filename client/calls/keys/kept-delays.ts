@@ -4,7 +4,7 @@
  * does that only for keys that `enqueue` has named.
  */
 import { idOf } from "../../base/binary-keys.ts";
-import { hasCode, NotDoneError } from "../../base/errors.ts";
+import { hasCode, NotDoneError, nullOn } from "../../base/errors.ts";
 import { now } from "../../base/time.ts";
 import { decodeUtf8 } from "../../base/values.ts";
 import type { Caller, CallOptions } from "../../connection/caller.ts";
@@ -114,11 +114,7 @@ async function tryKeeping(caller: Caller, key: Uint8Array, options: CallOptions)
   const headers = wire.conditionHeaders(String(Number.MAX_SAFE_INTEGER));
   await caller
     .call({ method: "PUT", kind: "read", path, key, headers }, options)
-    .catch((error: unknown) => {
-      if (!hasCode(error, "precondition_failed")) {
-        throw error;
-      }
-    });
+    .catch(nullOn("precondition_failed"));
 }
 
 async function copiedDelayOf(
@@ -129,18 +125,11 @@ async function copiedDelayOf(
   if (!isEnqueued(key)) {
     return {};
   }
-  try {
-    const state = await jobStateOf(caller, key, "linearizable", options);
-    const restMs = state?.["delay_ms"];
-    // Unlike a copy of the state, a delay is refused if the key would expire first.
-    return typeof restMs === "number" ? { delay: `${Math.min(restMs, delayMsMax)}ms` } : {};
-  } catch (error) {
-    // A user who may not read the key does not write back what it has read.
-    if (hasCode(error, "forbidden")) {
-      return {};
-    }
-    throw error;
-  }
+  // A user who may not read the key does not write back what it has read.
+  const state = await jobStateOf(caller, key, "linearizable", options).catch(nullOn("forbidden"));
+  const restMs = state?.["delay_ms"];
+  // Unlike a copy of the state, a delay is refused if the key would expire first.
+  return typeof restMs === "number" ? { delay: `${Math.min(restMs, delayMsMax)}ms` } : {};
 }
 
 /** Reads the `job_state` of one key, which only lists have. */

@@ -6,7 +6,7 @@ import {
   userSchema,
 } from "../../../cluster/documents/resources.ts";
 import { resultOf, type CamelCased } from "../../../cluster/documents/schema.ts";
-import { FlotillaError, lacksRoute, upgradePending } from "../../base/errors.ts";
+import { hasCode, lacksRoute, upgradePending } from "../../base/errors.ts";
 import { callJson, type Caller } from "../../connection/caller.ts";
 import { segmentOf } from "../../connection/http/path-names.ts";
 import * as wire from "../../connection/http/wire.ts";
@@ -198,7 +198,7 @@ export async function createToken(input: Input, { caller }: Connection): Promise
   const create = () =>
     caller.call({ ...request, ...wire.jsonBody(ttl === undefined ? {} : { ttl }) });
   const answer = await create().catch(async (error: unknown) => {
-    if (!(error instanceof FlotillaError && error.code === "answer_not_kept")) {
+    if (!hasCode(error, "answer_not_kept")) {
       throw error;
     }
     // The only answer with the token was lost.

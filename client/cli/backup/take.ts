@@ -11,9 +11,8 @@ import { acceptingLoss, partialManifestFile } from "../../../storage/backup/part
 import { BackupAborted } from "../../../storage/backup/records/records.ts";
 import type { Target } from "../../../storage/backup/targets/target.ts";
 import { writeBackup } from "../../../storage/backup/write.ts";
-import type { Caller } from "../../connection/caller.ts";
+import { callJson, type Caller } from "../../connection/caller.ts";
 import { FlotillaError } from "../../base/errors.ts";
-import { jsonBody } from "../../connection/http/wire.ts";
 import { describeFailure, Exit, exitCodes } from "../base/failure.ts";
 import { Interrupts } from "../watchdog/interrupts.ts";
 import type { Input } from "../base/input.ts";
@@ -112,18 +111,15 @@ async function noteOmissions(
 
 /** Tells the cluster of a complete backup. A failure is only noted, because the backup is good. */
 async function reportBackup(caller: Caller, { name }: Target, manifest: Manifest): Promise<void> {
-  const body = jsonBody({
+  const report = {
     target: name.startsWith("s3://") ? name : resolve(name),
     cluster_id: manifest.cluster_id,
     taken_at: manifest.taken_at,
     size_bytes: storedBytesOf(manifest),
     key_count: allKeysOf(manifest.counts),
-  });
+  };
   try {
-    await caller.call(
-      { method: "PUT", path: "/v1/backups/manual", kind: "write", ...body },
-      { timeout: "5s" },
-    );
+    await callJson(caller, "PUT", "/v1/backups/manual", { timeout: "5s" }, report);
   } catch (error) {
     note(`\`flotilla status\` may not show this backup: ${describeFailure(error).text}`);
   }

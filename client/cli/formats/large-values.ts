@@ -8,7 +8,8 @@ import { load } from "../../calls/large/load.ts";
 import { smallBytesMax, type StreamedValue } from "../../calls/large/source.ts";
 import type { PutOptions } from "../../calls/shared/options.ts";
 import type { Caller } from "../../connection/caller.ts";
-import { describeFailure, Exit } from "../base/failure.ts";
+import { advised } from "../base/advice.ts";
+import { Exit } from "../base/failure.ts";
 import { inputName, isStandardInput, readChunks, reasonOf, type Input } from "../base/input.ts";
 import { entryJson, note, sizeText, write } from "../base/output.ts";
 import { startProgress } from "../base/progress.ts";
@@ -167,14 +168,8 @@ export async function writeValue(
       progress?.advance(typeof chunk === "string" ? 0.75 * chunk.length : chunk.length);
     }
   } catch (error) {
-    if (error instanceof Exit) {
-      throw error;
-    }
-    const { code, text } = describeFailure(error);
-    throw new Exit(
-      code,
-      `${text}\nThe output does not have the whole value of ${key}: discard it.`,
-    );
+    const advice = `The output does not have the whole value of ${key}: discard it.`;
+    throw error instanceof Exit ? error : advised(error, advice);
   } finally {
     progress?.end();
   }

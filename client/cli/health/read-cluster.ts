@@ -6,7 +6,7 @@ import {
   withLoads,
   type ReportedView,
 } from "../../../cluster/health/views.ts";
-import { hasCode } from "../../base/errors.ts";
+import { nullOn } from "../../base/errors.ts";
 import { callJson, type Caller, type CallOptions } from "../../connection/caller.ts";
 import { paths } from "../../connection/http/wire.ts";
 import { askAllNodes } from "./ask-all-nodes.ts";
@@ -46,13 +46,8 @@ export async function readCluster(
 type Loads = ReadonlyMap<string, ReportedLoad>;
 
 async function readLoads(caller: Caller, options: CallOptions): Promise<Loads> {
-  try {
-    return loadsOf(await callJson(caller, "GET", paths.nodes, options));
-  } catch (error) {
-    // The views still tell the state of the cluster if a node is too busy for this request.
-    if (hasCode(error, "timeout", "unreachable", "overloaded", "shutting_down")) {
-      return new Map();
-    }
-    throw error;
-  }
+  // The views still tell the state of the cluster if a node is too busy for this request.
+  const ifBusy = nullOn("timeout", "unreachable", "overloaded", "shutting_down");
+  const answer = await callJson(caller, "GET", paths.nodes, options).catch(ifBusy);
+  return answer === null ? new Map() : loadsOf(answer);
 }

@@ -7,7 +7,7 @@ import { deletePrefix } from "../../calls/keys/delete-prefix.ts";
 import { listEntries } from "../../calls/keys/list.ts";
 import type { Caller } from "../../connection/caller.ts";
 import { Exit, exitCodes } from "../base/failure.ts";
-import { durationOf, keyArgument, UsageError, type Input } from "../base/input.ts";
+import { keyArgument, UsageError, type Input } from "../base/input.ts";
 import {
   confirmOrExit,
   entryJson,
@@ -32,7 +32,7 @@ const deletionsMax = 64;
 
 /** Stores a value. */
 export async function put(input: Input, { client }: Connection): Promise<void> {
-  const ttl = ttlOf(input);
+  const ttl = input.duration("ttl");
   const contentType = input.text("type");
   const { created, revision } = await storeArgument(input, 1, (value, options) =>
     client.put(input.argument(0), value, {
@@ -169,14 +169,10 @@ async function listDeletions(input: Input, entries: AsyncIterable<Entry>): Promi
   for await (const entry of entries) {
     count++;
     if (formatOf(input) !== "json") {
-      await writeKey(entry);
+      await write(Buffer.concat([entry.keyBytes, lineFeed]));
     }
   }
   report(input, { deleted: 0, would_delete: count }, `${counted(count, "key")} would be deleted`);
-}
-
-function writeKey({ keyBytes }: Entry): Promise<void> {
-  return write(Buffer.concat([keyBytes, lineFeed]));
 }
 
 /** Adds to a number. */
@@ -185,7 +181,7 @@ export async function incr(input: Input, { client }: Connection): Promise<void> 
   if (!/^-?\d+$/.test(by)) {
     throw new UsageError(`${by} is not a whole number`);
   }
-  const ttl = ttlOf(input);
+  const ttl = input.duration("ttl");
   const options = { by: BigInt(by), ...(ttl === undefined ? {} : { ttl }) };
   const value = await client.increment(input.argument(0), options);
   print(formatOf(input) === "json" ? JSON.stringify({ value: String(value) }) : String(value));
@@ -248,11 +244,6 @@ export async function ls(input: Input, { client, caller }: Connection): Promise<
 function tableRowOf(entry: Entry): string[] {
   const expires = entry.expiresInMs === null ? "" : timeText(entry.expiresInMs);
   return [keyText(entry.keyBytes), valueText(entry), entry.revision, expires];
-}
-
-function ttlOf(input: Input): number | undefined {
-  const ttl = input.text("ttl");
-  return ttl === undefined ? undefined : durationOf(ttl, "--ttl");
 }
 
 /** Reports a result. The sentence appears only if a person uses the terminal. */

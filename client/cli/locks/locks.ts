@@ -2,8 +2,9 @@ import { once } from "node:events";
 import { hostname } from "node:os";
 import type { FlotillaClient } from "../../api/flotilla.ts";
 import { hasCode } from "../../base/errors.ts";
+import { callJson } from "../../connection/caller.ts";
 import { holderOf } from "../../connection/http/lock-documents.ts";
-import { keyOf, listOf, parseDocument, paths, pathWith, text } from "../../connection/http/wire.ts";
+import { keyOf, listOf, paths, pathWith, text } from "../../connection/http/wire.ts";
 import { ErrorReporter } from "../../connection/transient-errors.ts";
 import type { RetryOptions } from "../../recipes/locks/lock-requests.ts";
 import { acquire, type Lock } from "../../recipes/locks/lock.ts";
@@ -118,8 +119,7 @@ export async function locks(input: Input, { caller }: Connection): Promise<void>
   let cursor: string | undefined;
   do {
     const path = pathWith(paths.locks, { prefix: input.args[0], cursor });
-    const { body } = await caller.call({ method: "GET", path, kind: "repeatable" });
-    const { items: page, next_cursor: next } = parseDocument(body);
+    const { items: page, next_cursor: next } = await callJson(caller, "GET", path);
     items.push(...listOf(page));
     cursor = typeof next === "string" ? next : undefined;
   } while (cursor !== undefined);

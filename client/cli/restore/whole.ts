@@ -15,7 +15,7 @@ import {
 } from "../../../storage/backup/records/records.ts";
 import type { Caller } from "../../connection/caller.ts";
 import { randomName } from "../../base/encoding.ts";
-import { FlotillaError } from "../../base/errors.ts";
+import { hasCode } from "../../base/errors.ts";
 import { type Document, paths, pathWith } from "../../connection/http/wire.ts";
 import { advised } from "../base/advice.ts";
 import { namespacesText } from "../backup/summary.ts";
@@ -246,12 +246,11 @@ async function withAdvice<T>(again: string, steps: () => Promise<T>): Promise<T>
   try {
     return await explainingInterruption(() => repeat, steps);
   } catch (error) {
-    if (error instanceof FlotillaError && error.code === "cluster_refuses") {
+    if (hasCode(error, "cluster_refuses")) {
       throw error;
     }
     // The last request turns access control on, so its repetition can lack a token.
-    const mayBeDone = error instanceof FlotillaError && error.code === "unauthenticated";
-    const advice = mayBeDone
+    const advice = hasCode(error, "unauthenticated")
       ? "The restore may be complete, and have turned access control on: see `flotilla status`."
       : repeat;
     throw advised(error, advice);

@@ -6,17 +6,11 @@
 import { hasFeature } from "../../../cluster/feature-level.ts";
 import type { StandbyBody } from "../../../cluster/health/cluster-body.ts";
 import { type BackupRecord, standbyBackupId } from "../../../storage/backup/records/records.ts";
-import type { Caller } from "../../connection/caller.ts";
+import { callJson, type Caller } from "../../connection/caller.ts";
 import { askCluster } from "../../calls/admin/cluster-view.ts";
 import { NamespaceAdmin } from "../../calls/admin/namespaces.ts";
 import { FlotillaError, hasCode } from "../../base/errors.ts";
-import {
-  type Document,
-  listOf,
-  parseDocument,
-  paths,
-  pathWith,
-} from "../../connection/http/wire.ts";
+import { type Document, listOf, paths, pathWith } from "../../connection/http/wire.ts";
 import { NamespaceSender } from "../restore/namespace-sender.ts";
 import { sendNamespaces } from "../restore/namespaces.ts";
 import { checkRequestSize, post } from "../restore/requests.ts";
@@ -122,8 +116,7 @@ export class StandbyClient {
         );
       }
     }
-    const { body } = await caller.call({ method: "GET", path, kind: "repeatable" });
-    const document = parseDocument(body);
+    const document = await callJson(caller, "GET", path);
     const answer = document["standby"] as Document | undefined;
     this.isPromoted = document["promoted"] === true;
     this.promotedAt = (document["promoted_with"] as SegmentEnd | undefined) ?? null;

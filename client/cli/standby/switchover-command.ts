@@ -3,7 +3,7 @@ import { openTarget } from "../../../storage/backup/targets/open-target.ts";
 import { promotionDigest } from "../../../storage/backup/archive/chains.ts";
 import { type Caller, callJson } from "../../connection/caller.ts";
 import { randomName } from "../../base/encoding.ts";
-import { FlotillaError, hasCode } from "../../base/errors.ts";
+import { FlotillaError, hasCode, nullOn } from "../../base/errors.ts";
 import { now, sleep } from "../../base/time.ts";
 import { type Document, paths, pathWith } from "../../connection/http/wire.ts";
 import { keysOf, targetOf, asExit } from "../backup/arguments.ts";
@@ -282,11 +282,7 @@ async function standbySideOf(
       });
     },
     release: async (standby) => {
-      await steps.takeOver(standby).catch((error: unknown) => {
-        if (!hasCode(error, "cluster_refuses")) {
-          throw error;
-        }
-      });
+      await steps.takeOver(standby).catch(nullOn("cluster_refuses"));
     },
   };
 }

@@ -8,7 +8,8 @@ import { pagesOf, type PageOptions, type PageReader } from "../../calls/keys/pag
 import { download } from "../../calls/large/download.ts";
 import type { Caller } from "../../connection/caller.ts";
 import * as wire from "../../connection/http/wire.ts";
-import { describeFailure, Exit, exitCodes } from "../base/failure.ts";
+import { advised } from "../base/advice.ts";
+import { Exit, exitCodes } from "../base/failure.ts";
 import type { Input } from "../base/input.ts";
 import { entryJson, note, write } from "../base/output.ts";
 import { startProgress } from "../base/progress.ts";
@@ -77,8 +78,7 @@ export async function dump(input: Input, connection: Connection): Promise<void> 
     } else {
       await file.end(null);
     }
-    const { code, text } = describeFailure(error);
-    throw new Exit(code, `${text}\nThe export is incomplete: it has ${counted(count, "key")}.`);
+    throw advised(error, `The export is incomplete: it has ${counted(count, "key")}.`);
   } finally {
     progress?.end();
   }

@@ -1,5 +1,5 @@
 import { randomName } from "../../base/encoding.ts";
-import { hasCode } from "../../base/errors.ts";
+import { nullOn } from "../../base/errors.ts";
 import { keyBytes, type Value } from "../../base/values.ts";
 import { warnOnce } from "../../base/warnings.ts";
 import { putValue } from "../../calls/keys/put.ts";
@@ -30,16 +30,14 @@ export async function enqueue(
 async function firstKey(caller: Caller, prefix: string, name: string, options: PutOptions) {
   const path = queuePath(prefix, { name_only: true });
   const request = { method: "PUT", path, kind: "write", key: keyBytes(prefix) } as const;
-  try {
-    const { body } = await caller.call({ ...request, body: keyBytes(name) }, options);
-    return text(parseDocument(body)["key"]);
-  } catch (error) {
-    if (!hasCode(error, "method_not_allowed")) {
-      throw error;
-    }
+  const answer = await caller
+    .call({ ...request, body: keyBytes(name) }, options)
+    .catch(nullOn("method_not_allowed"));
+  if (answer === null) {
     warnOnce("this cluster adds a job for each enqueue with the same idempotency key: upgrade it");
     return `${prefix}${name}`;
   }
+  return text(parseDocument(answer.body)["key"]);
 }
 
 let latestMs = 0;
