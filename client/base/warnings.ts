@@ -1,4 +1,3 @@
-/** The warnings that have been printed. */
 const warned = new Set<string>();
 
 /** Prints a warning about a mistake in the program, unless it has been printed before. */

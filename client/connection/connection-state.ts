@@ -64,7 +64,6 @@ export class ConnectionReporter {
     }
   }
 
-  /** Stops reporting. */
   end(): void {
     this.#isEnded = true;
     this.#timer?.cancel();

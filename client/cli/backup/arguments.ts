@@ -19,14 +19,10 @@ export async function targetOf(input: Input, use: "read" | "write"): Promise<Tar
     throw new UsageError(error.message);
   });
   const mistake = mistakeIn(text);
-  if (mistake !== null && (use === "write" || !(await exists(target)))) {
+  if (mistake !== null && (use === "write" || (await listFolder(target)) === null)) {
     throw new UsageError(`the target ${mistake}`);
   }
   return target;
-}
-
-function exists(target: Target): Promise<boolean> {
-  return listFolder(target).then((listing) => listing !== null);
 }
 
 /** Returns the key file of the environment, which nodes read in the same way, or null. */

@@ -5,7 +5,6 @@ import { timeText } from "./output.ts";
 export interface ProgressBar {
   /** Adds to the count. Pass `position` if the total has another unit, such as bytes. */
   advance(count: number, position?: number): void;
-  /** Sets the count. */
   set(count: number): void;
   /** Removes the bar, so that other text can be printed. */
   end(): void;

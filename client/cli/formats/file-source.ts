@@ -10,8 +10,9 @@ export class FileSource {
   readonly name: string;
   /** Size of a regular file, which can be read again. Null for a pipe or a terminal. */
   readonly bytes: number | null;
+  /** Number of bytes that the current call of `chunks` has yielded. */
+  readBytes = 0;
   readonly #descriptor: number;
-  #readBytes = 0;
   #hasEnded = false;
 
   /** Opens a file. Without a path, or with `-`, opens the standard input. */
@@ -31,16 +32,11 @@ export class FileSource {
     this.bytes = status.isFile() && status.size > 0 ? status.size : null;
   }
 
-  /** Number of bytes that the current call of `chunks` has yielded. */
-  get readBytes(): number {
-    return this.#readBytes;
-  }
-
   /** Yields the content. Throws as soon as `signal` is aborted, even if a pipe is silent. */
   async *chunks(signal: AbortSignal): AsyncGenerator<Uint8Array> {
     const stream = this.#stream();
     const iterator: AsyncIterator<Uint8Array> = stream[Symbol.asyncIterator]();
-    this.#readBytes = 0;
+    this.readBytes = 0;
     try {
       for (;;) {
         const next = await unlessAborted(iterator.next(), [signal]);
@@ -48,7 +44,7 @@ export class FileSource {
           this.#hasEnded = true;
           return;
         }
-        this.#readBytes += next.value.length;
+        this.readBytes += next.value.length;
         yield next.value;
       }
     } finally {
@@ -64,7 +60,7 @@ export class FileSource {
       return process.stdin;
     }
     // A script may have read the beginning of the standard input, so count back from the end.
-    const start = Math.max(0, (this.bytes ?? 0) - this.#readBytes);
+    const start = Math.max(0, (this.bytes ?? 0) - this.readBytes);
     const options = { fd: this.#descriptor, autoClose: false };
     return createReadStream("", this.#hasEnded ? { ...options, start } : options);
   }

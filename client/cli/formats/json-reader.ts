@@ -14,20 +14,16 @@ export interface JsonValue {
  * in them one at a time. This class only finds where a value ends; `JSON.parse` reads it.
  */
 export class JsonReader {
+  /** The line of the next character. */
+  line = 1;
   readonly #pieces: AsyncIterator<string>;
   readonly #name: string;
   #piece = "";
   #at = 0;
-  #line = 1;
 
   constructor(pieces: AsyncIterable<string>, name: string) {
     this.#pieces = pieces[Symbol.asyncIterator]();
     this.#name = name;
-  }
-
-  /** The line of the next character. */
-  get line(): number {
-    return this.#line;
   }
 
   /** Skips white space, and returns the next character. Returns null at the end of the file. */
@@ -39,7 +35,7 @@ export class JsonReader {
         if (character.trim() !== "") {
           return character;
         }
-        this.#line += character === "\n" ? 1 : 0;
+        this.line += character === "\n" ? 1 : 0;
       }
     } while (await this.#nextPiece());
     return null;
@@ -62,8 +58,8 @@ export class JsonReader {
         throw this.#error("the value that begins here is too long, or does not end");
       }
     } while (!isWhole && (await this.#nextPiece()));
-    const result = { value: this.#parse(text, isWhole), text, line: this.#line };
-    this.#line += lineFeedsIn(text);
+    const result = { value: this.#parse(text, isWhole), text, line: this.line };
+    this.line += lineFeedsIn(text);
     return result;
   }
 
@@ -120,7 +116,7 @@ export class JsonReader {
       const { message } = error as Error;
       // In an indented object, the mistake is on a later line than the opening brace.
       const position = /^\{\s*\n/.test(text) ? /at position (\d+)/.exec(message)?.[1] : 0;
-      this.#line += lineFeedsIn(text.slice(0, Number(position ?? 0)));
+      this.line += lineFeedsIn(text.slice(0, Number(position ?? 0)));
       throw this.#error(message.replace(/( in JSON)? at position.*|, (\.\.\.)?".*/s, ""));
     }
   }
@@ -134,7 +130,7 @@ export class JsonReader {
 
   #error(cause: string): FileError {
     const printable = cause.replace(/\p{Cc}/gu, "?");
-    return new FileError(this.#name, this.#line, `not valid JSON: ${printable}`);
+    return new FileError(this.#name, this.line, `not valid JSON: ${printable}`);
   }
 }
 

@@ -71,7 +71,6 @@ class ShownKeys {
   /** During a reset, the keys that have not appeared again. Otherwise null. */
   #missing: Map<string, Key> | null = null;
 
-  /** Returns the lines to print for an event. */
   *linesOf(event: WatchEvent): Generator<Line> {
     if (event.type === "reset") {
       this.#missing = new Map(this.#keys);

@@ -16,9 +16,8 @@ import type { FinalReport } from "./conclusion.ts";
 import { PrefixDifference } from "./prefix-difference.ts";
 import { hashesOf, type LostParts } from "./lost-keys.ts";
 import { post } from "./requests.ts";
-import { type KeyCounts, recordsOf, send } from "./sender.ts";
+import { type KeyCounts, noteUngrouped, recordsOf, send } from "./sender.ts";
 import { explainingInterruption, sameCommand } from "./interruptions.ts";
-import { noteUngrouped } from "./ungrouped.ts";
 
 /** The choices of `--on-conflict`. */
 export const conflictActions = ["fail", "skip", "overwrite"] as const;

@@ -1,4 +1,5 @@
 import { randomBytes } from "node:crypto";
+import { counted } from "../../../cluster/plural.ts";
 import type { Backup } from "../../../storage/backup/read.ts";
 import { storedBytesOf } from "../../../storage/backup/files/manifest.ts";
 import {
@@ -9,6 +10,7 @@ import {
 } from "../../../storage/backup/records/records.ts";
 import type { Caller } from "../../connection/caller.ts";
 import type { Document } from "../../connection/http/wire.ts";
+import { note } from "../base/output.ts";
 import { startProgress } from "../base/progress.ts";
 import { SplittingSender, latin1Of, post } from "./requests.ts";
 
@@ -199,5 +201,14 @@ class LargeSender {
 
   #renamed<R extends Extract<BackupRecord, { type: "upload" | "key" }>>(record: R): R {
     return { ...record, large: { ...record.large, id: this.#id } };
+  }
+}
+
+/** Warns of keys that no longer expire with their TTL group, if there are any. */
+export function noteUngrouped(count: number, say: (text: string) => void = note): void {
+  if (count > 0) {
+    say(
+      `${counted(count, "key")} cannot join their TTL group, because it is full or on another shard. They expire after the group's remaining time, even if it is renewed. Give groups and their keys the same {tag}.`,
+    );
   }
 }

@@ -29,9 +29,8 @@ import { noteReplacedSettings } from "./namespace-settings.ts";
 import { sendNamespaces } from "./namespaces.ts";
 import { checkRequestSize, LargestRequest, post } from "./requests.ts";
 import { DiskEstimate } from "./disk-estimate.ts";
-import { recordsOf, send } from "./sender.ts";
+import { noteUngrouped, recordsOf, send } from "./sender.ts";
 import { explainingInterruption, sameCommand } from "./interruptions.ts";
-import { noteUngrouped } from "./ungrouped.ts";
 
 const dataTypes: ReadonlySet<string> = new Set(["group", "key", "upload", "chunk", "answer"]);
 

@@ -33,7 +33,7 @@ import {
   StandbyClient,
   type StandbyClientOptions,
 } from "./standby-client.ts";
-import { noteUngrouped } from "../restore/ungrouped.ts";
+import { noteUngrouped } from "../restore/sender.ts";
 import { bodyOf } from "../restore/whole.ts";
 import { asExit } from "../backup/arguments.ts";
 

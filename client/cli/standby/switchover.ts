@@ -7,7 +7,8 @@
  * promotion. So one of them always sees the other.
  */
 import { chainName } from "../../../storage/backup/archive/chains.ts";
-import { describeFailure, Exit, refusal } from "../base/failure.ts";
+import { advised } from "../base/advice.ts";
+import { refusal } from "../base/failure.ts";
 import { roles } from "./replicator-states.ts";
 import { type Closing, isWhole, type SegmentEnd, type Standby } from "./standby-client.ts";
 import { asExit } from "../backup/arguments.ts";
@@ -93,22 +94,17 @@ export class Switchover {
         note(`Its last change is in the segment ${chain}/${segment}.`);
         await standby.promote((found) => this.#confirm(found));
       } catch (error) {
-        const { code, text } = describeFailure(asExit(error));
         const outcome = await this.undo().then(
           () => "The switchover is undone: the source takes writes.",
           (cause: unknown) => (cause instanceof PromotedEarly ? cause.message : unfinished),
         );
-        throw new Exit(code, `${text}\n${outcome}`);
+        throw advised(asExit(error), outcome);
       }
     }
     const complete = async () =>
       source.change("complete", (await this.#closing()) ?? throwOvertaken());
     return complete().catch((error: unknown) => {
-      const { code, text } = describeFailure(error);
-      throw new Exit(
-        code,
-        `${text}\nThe standby takes writes. Run the command again to tell the source.`,
-      );
+      throw advised(error, "The standby takes writes. Run the command again to tell the source.");
     });
   }
 

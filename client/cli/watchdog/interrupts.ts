@@ -30,7 +30,6 @@ export class Interrupts {
     return this.#last?.signal ?? null;
   }
 
-  /** Returns whether a signal has arrived. */
   hasArrived(): boolean {
     return this.#last !== null;
   }

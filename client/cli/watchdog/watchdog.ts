@@ -22,10 +22,11 @@ interface Supervised {
  * is killed, this process ends the program itself.
  */
 export class Watchdog {
+  /** Whether the watchdog process has ended. */
+  isGone = false;
   readonly #process: ChildProcess;
   #supervised: Supervised | null = null;
   #substitute: Supervisor | null = null;
-  #isGone = false;
 
   private constructor(child: ChildProcess) {
     this.#process = child;
@@ -55,14 +56,9 @@ export class Watchdog {
     return `/proc/${this.#process.pid}/comm`;
   }
 
-  /** Whether the watchdog process has ended. */
-  get isGone(): boolean {
-    return this.#isGone;
-  }
-
   /** Throws if the watchdog process has ended. */
   check(): void {
-    if (this.#isGone) {
+    if (this.isGone) {
       throw new TransientExit(
         exitCodes.error,
         "the watchdog process was killed, so the command cannot run",
@@ -112,7 +108,7 @@ export class Watchdog {
   }
 
   #takeOver(): void {
-    this.#isGone = true;
+    this.isGone = true;
     if (this.#supervised !== null) {
       const { marks, graceMs, orders } = this.#supervised;
       const substitute = new Supervisor(marks, graceMs, (report) => this.#receive(report));

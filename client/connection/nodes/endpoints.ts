@@ -38,7 +38,6 @@ const avoidNearMs = 30_000;
 export class Endpoints {
   readonly #ask: AskNode;
   #endpoints: Endpoint[];
-  /** Whether any address is closed. */
   #hasClosed = false;
   readonly #leaders = new Map<number, string>();
   #first: Endpoint;

@@ -22,11 +22,12 @@ const takesMax = 1000;
  * claims would otherwise expire, which costs a job an attempt.
  */
 export class LostTakes {
+  /** Whether the latest search has given back all that it has looked for. */
+  isConfirmed = true;
   readonly #caller: Caller;
   readonly #prefix: string;
   readonly #onEmpty: () => void;
   readonly #takes = new Set<LostTake>();
-  #isConfirmed = true;
   #isRepeating = false;
 
   /** Calls `onEmpty` when no lost take is left. */
@@ -34,11 +35,6 @@ export class LostTakes {
     this.#caller = caller;
     this.#prefix = prefix;
     this.#onEmpty = onEmpty;
-  }
-
-  /** Whether the latest search has given back all that it has looked for. */
-  get isConfirmed(): boolean {
-    return this.#isConfirmed;
   }
 
   /** Searches once, and then in the background until no claim can remain. Never rejects. */
@@ -72,7 +68,7 @@ export class LostTakes {
     const isConfirmed = await this.#caller.beforeClose(
       releaseAll(this.#caller, this.#prefix, owners),
     );
-    this.#isConfirmed = isConfirmed;
+    this.isConfirmed = isConfirmed;
     for (const take of takes) {
       if (startMs >= take.openUntilMs + (isConfirmed ? 0 : giveUpMs)) {
         this.#takes.delete(take);

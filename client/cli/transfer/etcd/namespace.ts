@@ -67,7 +67,6 @@ export class NamespaceImport {
     await this.#sender?.end(revision);
   }
 
-  /** Prints the result. */
   report(isDry: boolean): void {
     const { stored, expired, leases } = this.#counts;
     const [namespace, revision] = [this.#name, this.#revision];

@@ -67,7 +67,6 @@ export class EtcdSnapshot {
     }
   }
 
-  /** Returns the ids of all leases. */
   async leaseIds(): Promise<readonly bigint[]> {
     const { leases } = await this.#gateway.call("lease/leases", {});
     return listOf(leases).map((lease) => BigInt(String(lease["ID"])));
