@@ -11,7 +11,17 @@ import { callJson, type Caller } from "../../connection/caller.ts";
 import { segmentOf } from "../../connection/http/path-names.ts";
 import * as wire from "../../connection/http/wire.ts";
 import { UsageError, type Input } from "../base/input.ts";
-import { formatOf, note, print, printJson, printList, printTable, report, sizeText, write } from "../base/output.ts";
+import {
+  formatOf,
+  note,
+  print,
+  printJson,
+  printList,
+  printTable,
+  report,
+  sizeText,
+  write,
+} from "../base/output.ts";
 import type { Connection } from "../connect/settings.ts";
 
 type User = CamelCased<typeof userSchema>;
@@ -38,7 +48,9 @@ export async function whoami(input: Input, { caller }: Connection): Promise<void
 /** Lists all users with their roles, tokens and limits. */
 export async function listUsers(input: Input, { caller }: Connection): Promise<void> {
   const users = wire.listOf((await callJson(caller, "GET", wire.paths.users))["users"]);
-  await printList(input, users, 
+  await printList(
+    input,
+    users,
     ["user", "roles", "tokens", "logins", "limit"],
     users.map((user) => {
       const { name, roles, tokens, logins = [], limit } = resultOf(userSchema, user);
@@ -241,7 +253,9 @@ export async function revokeToken(input: Input, { caller }: Connection): Promise
 /** Lists all roles with their permissions. */
 export async function listRoles(input: Input, { caller }: Connection): Promise<void> {
   const roles = wire.listOf((await callJson(caller, "GET", wire.paths.roles))["roles"]);
-  await printList(input, roles, 
+  await printList(
+    input,
+    roles,
     ["role", "allows"],
     roles
       .map((role) => resultOf(roleSchema, role))

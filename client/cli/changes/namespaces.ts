@@ -23,7 +23,9 @@ export async function create(input: Input, { client }: Connection): Promise<void
 /** Lists all namespaces with their settings and counters. */
 export async function list(input: Input, { client }: Connection): Promise<void> {
   const all = await client.namespaces.list();
-  await printList(input, all.map(jsonNamespace), 
+  await printList(
+    input,
+    all.map(jsonNamespace),
     ["namespace", "state", "shard", "revision", "keys", "leases", "used", "quota", "history"],
     all.map((each) => [
       each.name,

@@ -90,7 +90,9 @@ export async function jobs(input: Input, { caller }: Connection): Promise<void> 
   const listed = all.map(reconfigurationOf);
   // Scripts count columns, so this one comes last.
   const hasChanges = listed.some((it) => changeText(it) !== "");
-  await printList(input, all, 
+  await printList(
+    input,
+    all,
     ["job", "kind", "node", "state", "moves", "waits for", ...(hasChanges ? ["change"] : [])],
     listed.map((it) => [
       String(it.id),

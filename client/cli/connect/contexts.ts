@@ -64,7 +64,9 @@ async function list(input: Input): Promise<void> {
     endpoints: String(endpoints),
     is_current: name === current,
   }));
-  await printList(input, rows, 
+  await printList(
+    input,
+    rows,
     ["context", "endpoints", ""],
     rows.map((row) => [row.name, row.endpoints, row.is_current ? "in use" : ""]),
   );

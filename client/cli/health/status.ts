@@ -14,7 +14,18 @@ import { keyOf, locatePath, paths, text } from "../../connection/http/wire.ts";
 import { printBackups, readBackups } from "../backup/history.ts";
 import { describeFailure, Exit, exitCodes } from "../base/failure.ts";
 import { UsageError, type Input } from "../base/input.ts";
-import { bold, formatOf, mark, note, print, printJson, printList, printTable, sizeText, timeText } from "../base/output.ts";
+import {
+  bold,
+  formatOf,
+  mark,
+  note,
+  print,
+  printJson,
+  printList,
+  printTable,
+  sizeText,
+  timeText,
+} from "../base/output.ts";
 import type { Connection } from "../connect/settings.ts";
 import { examinationText, examine, sentencesOf, type Examination } from "./examine.ts";
 import { readCluster } from "./read-cluster.ts";
@@ -160,7 +171,9 @@ export async function shards(input: Input, { caller }: Connection): Promise<void
     throw new Exit(exitCodes.unavailable, message);
   }
   const hasNames = state.shards.some(({ namespace }) => namespace !== undefined);
-  await printList(input, plain(state).shards, 
+  await printList(
+    input,
+    plain(state).shards,
     [
       "shard",
       "leader",
@@ -212,7 +225,9 @@ export async function locate(input: Input, { caller }: Connection): Promise<void
 export async function hotKeys(input: Input, { caller }: Connection): Promise<void> {
   const document = await callJson(caller, "GET", paths.hotKeys);
   const percent = (share: number): string => `${Math.round(100 * share)} %`;
-  await printList(input, document, 
+  await printList(
+    input,
+    document,
     ["key", "of its shard's requests", "shard", "of all requests"],
     resultOf(hotKeysSchema, document).keys.map((hot) => [
       Buffer.from(keyOf(hot)).toString(),

@@ -22,7 +22,9 @@ export async function bench(input: Input, { client }: Connection): Promise<void>
   });
   await Promise.all([...keys].map((key) => client.delete(key)));
   const results = { writes, reads };
-  await printList(input, results, 
+  await printList(
+    input,
+    results,
     ["", "per second", "median", "99 %", "longest"],
     Object.entries(results).map(([name, { per_second: rate, ...times }]) => [
       name,

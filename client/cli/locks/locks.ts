@@ -129,7 +129,9 @@ export async function locks(input: Input, { caller }: Connection): Promise<void>
     holder: holderOf(item),
     waiting: listOf(item["waiters"]).length,
   }));
-  await printList(input, held, 
+  await printList(
+    input,
+    held,
     ["lock", "owner", "token", "value", "waiting"],
     held.map(({ name, holder, waiting }) => [
       name,

@@ -2,7 +2,18 @@ import { counted } from "../../../cluster/plural.ts";
 import { lacksSeparator } from "../../base/warnings.ts";
 import { Exit, exitCodes } from "../base/failure.ts";
 import type { Input } from "../base/input.ts";
-import { formatOf, keyJson, keyText, note, print, printList, printTable, report, timeText, write } from "../base/output.ts";
+import {
+  formatOf,
+  keyJson,
+  keyText,
+  note,
+  print,
+  printList,
+  printTable,
+  report,
+  timeText,
+  write,
+} from "../base/output.ts";
 import type { Connection } from "../connect/settings.ts";
 import { storeArgument } from "../formats/large-values.ts";
 

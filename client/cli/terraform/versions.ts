@@ -13,7 +13,9 @@ export async function list(input: Input, { client }: Connection): Promise<void> 
     const advice = "`flotilla ls terraform/` shows the names in braces";
     throw new Exit(exitCodes.notFound, `there is no state ${name}; ${advice}`);
   }
-  await printList(input, versions.map((each) => jsonOf(terraformVersionSchema, each)), 
+  await printList(
+    input,
+    versions.map((each) => jsonOf(terraformVersionSchema, each)),
     ["version", "current", "written", "serial", "size", "key"],
     versions.map((each) => [
       each.version,
