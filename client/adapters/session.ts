@@ -101,22 +101,22 @@ export function expressSessionStore<Store extends object>(
   store.createSession = function (request, data) {
     const session = inherited.call(this, request, data);
     sessions.lifetimes.copy(data, session);
-    sessions.holdDuring(request, session);
+    sessions.keepAliveDuring(request, session);
     return session;
   };
   return Object.assign(store, storeOf(sessions));
 }
 
-/** Conflicts after which a save may be dropped in favour of a concurrent one; see `Call.yields`. */
+/** Number of failed compare-and-swaps after which a save may be dropped; see `Call.yields`. */
 const conflictsBeforeYielding = 10;
-/** Conflicts after which a save fails. */
+/** Number of failed compare-and-swaps after which a save fails. */
 const saveAttemptsMax = 100;
-/** A key outlasts its cookie by up to this time, so a slow request can tell expiry from logout. */
+/** Maximum grace period: a key outlives its cookie, so a slow request can still save it. */
 const graceMsMax = 60_000;
-/** The time for which a key stays if a request is still in progress after half of its grace. */
-const holdMs = 86_400_000;
-const deletionsMax = 256;
-/** Has the id inside a stored session whose key is a digest. */
+/** The TTL to which a key is extended if a request still runs halfway through the grace period. */
+const extendedTtlMs = 86_400_000;
+const concurrentDeletesMax = 256;
+/** The property that stores the session id if the key has only a hash of it. */
 const idMember = "__flotillaId";
 
 /** A request of Express. */
@@ -125,27 +125,31 @@ interface Request {
   readonly res?: Pick<ServerResponse, "closed" | "once">;
 }
 
-/** A call, as a function of the stored JSON. Null stands for no session. */
+/** One operation on a session, as a function from old to new JSON. Null means no session. */
 interface Call {
   /** Returns the JSON to store, or undefined to store nothing. */
   change(stored: string | null): string | null | undefined;
-  /** Whether the change does not depend on what is stored. */
+  /** Whether this is a blind write, which needs neither a read nor a compare-and-swap. */
   readonly isBlind?: boolean;
-  /** The least time for which the key stays, whatever its cookie says. */
+  /** Minimum TTL of the key, regardless of the cookie's expiry. */
   readonly ttlMsMin?: number;
   /**
-   * After many conflicts, the call may count as applied just before the write that has won, and so
-   * be dropped: always, only if that write has changed the data and not just the cookie, or never.
+   * Whether the call may be dropped under heavy contention, as if the winning write had overwritten
+   * it. With "to changes", only if the winner changed the session's data and not just its cookie.
    */
   readonly yields?: "always" | "to changes" | "never";
 }
 
+/**
+ * Stores each session as JSON under one key. Concurrent calls for a session are batched, and
+ * applied by read-modify-write with compare-and-swap, so a late save cannot undo a logout.
+ */
 class Sessions {
   readonly lifetimes = new Lifetimes();
   readonly #client: Client;
   readonly #prefix: string;
   readonly #ttlMs: number;
-  readonly #turns = new Turns<Call, string | null>((key, calls) => this.#run(key, calls));
+  readonly #turns = new Turns<Call, string | null>((key, calls) => this.#runBatch(key, calls));
 
   constructor(client: Client, options: SessionStoreOptions) {
     checkArguments(client, ["get", "put", "cas", "delete"], options, ["prefix", "ttl"]);
@@ -158,8 +162,8 @@ class Sessions {
   }
 
   async get(id: string): Promise<Session | null> {
-    const found = await this.#add(id, { change: () => undefined, yields: "always" });
-    const session = this.#live(found);
+    const found = await this.#enqueue(id, { change: () => undefined, yields: "always" });
+    const session = this.#parseUnlessExpired(found);
     if (session !== null) {
       Reflect.deleteProperty(session, idMember);
       this.lifetimes.loaded(id, session);
@@ -168,14 +172,13 @@ class Sessions {
   }
 
   /**
-   * Keeps the key alive during a long request, whose save would mistake an expired key for a
-   * logout.
+   * Extends the TTL during a long request, whose save would mistake an expired key for a logout.
    */
-  holdDuring({ sessionID: id, res }: Request, { cookie }: Session): void {
+  keepAliveDuring({ sessionID: id, res }: Request, { cookie }: Session): void {
     const delayMs = timeOf(cookie?.expires) - Date.now() + graceOf(cookie) / 2;
-    if (id !== undefined && res?.closed === false && delayMs < holdMs) {
-      const hold: Call = { change: (stored) => stored ?? undefined, ttlMsMin: holdMs };
-      const timer = after(delayMs, () => void this.#add(id, hold).catch(() => {}));
+    if (id !== undefined && res?.closed === false && delayMs < extendedTtlMs) {
+      const hold: Call = { change: (stored) => stored ?? undefined, ttlMsMin: extendedTtlMs };
+      const timer = after(delayMs, () => void this.#enqueue(id, hold).catch(() => {}));
       res.once("close", () => timer.cancel());
     }
   }
@@ -183,10 +186,10 @@ class Sessions {
   async set(id: string, session: Session): Promise<void> {
     const text = serializeSession(id, session);
     if (!("req" in session && this.lifetimes.has(id, session))) {
-      await this.#add(id, { change: () => text, isBlind: true });
+      await this.#enqueue(id, { change: () => text, isBlind: true });
     } else {
       const chooseCookie = this.#cookieChooser(id, session);
-      await this.#add(id, {
+      await this.#enqueue(id, {
         change: (stored) => (stored === null ? undefined : withCookie(text, chooseCookie(stored))),
         yields: this.lifetimes.isChosen(id, session) ? "never" : "to changes",
       });
@@ -201,7 +204,7 @@ class Sessions {
     const isChosen = isRegenerated || this.lifetimes.isChosen(id, session);
     const chooseCookie = this.#cookieChooser(id, session);
     let cookie: Cookie | undefined;
-    await this.#add(id, {
+    await this.#enqueue(id, {
       change: (stored) => {
         if (stored === null || generationOf(id, parse(stored)) !== generation) {
           const error = new Error("the session has been destroyed or regenerated");
@@ -228,9 +231,9 @@ class Sessions {
 
   async touch(id: string, session: Session): Promise<void> {
     const chooseCookie = this.#cookieChooser(id, session);
-    await this.#add(id, {
+    await this.#enqueue(id, {
       change: (stored) =>
-        stored !== null && this.#live(stored)
+        stored !== null && this.#parseUnlessExpired(stored)
           ? withCookie(stored, chooseCookie(stored))
           : undefined,
       yields: this.lifetimes.isChosen(id, session) ? "never" : "always",
@@ -238,7 +241,7 @@ class Sessions {
   }
 
   async destroy(id: string): Promise<void> {
-    await this.#add(id, { change: () => null, isBlind: true });
+    await this.#enqueue(id, { change: () => null, isBlind: true });
   }
 
   async all(): Promise<Record<string, Session>> {
@@ -263,7 +266,7 @@ class Sessions {
       };
       try {
         for await (const { key } of this.#entries(true)) {
-          if (keys.push(key) >= deletionsMax) {
+          if (keys.push(key) >= concurrentDeletesMax) {
             await flush();
           }
         }
@@ -278,7 +281,7 @@ class Sessions {
     await this.#turns.settled();
     for await (const entry of this.#entries(false)) {
       const text = storedOf(entry);
-      const session = isSession(text) ? this.#live(text) : null;
+      const session = isSession(text) ? this.#parseUnlessExpired(text) : null;
       if (session !== null) {
         const segment = entry.key.slice(this.#prefix.length);
         const id = textOfSegment(segment) ?? String(Reflect.get(session, idMember) ?? segment);
@@ -300,17 +303,19 @@ class Sessions {
     }
   }
 
-  /** Resolves to the JSON that the call has found. */
-  #add(id: string, call: Call): Promise<string | null> {
+  /** Queues a call behind earlier ones for the session. Resolves to the JSON before its change. */
+  #enqueue(id: string, call: Call): Promise<string | null> {
     return this.#turns.add(this.#prefix + segmentOf(id), call);
   }
 
-  /** Applies the calls of a turn with one read and one write, unless another process interferes. */
-  async #run(key: string, calls: readonly PendingCall<Call, string | null>[]): Promise<void> {
+  /**
+   * Applies a batch of calls with one read and one write. Retries if another process wrote first.
+   */
+  async #runBatch(key: string, calls: readonly PendingCall<Call, string | null>[]): Promise<void> {
     const isBlind = calls.some(({ call }) => call.isBlind);
     const ttlMsMin = calls.find(({ call }) => call.ttlMsMin)?.call.ttlMsMin ?? 0;
     let firstData: string | undefined;
-    for (let lost = 0; lost < saveAttemptsMax; lost++) {
+    for (let conflicts = 0; conflicts < saveAttemptsMax; conflicts++) {
       const entry = calls[0]?.call.isBlind ? null : await this.#client.get(key);
       const { text, answer } = applyAll(calls, storedOf(entry));
       if (text === undefined) {
@@ -324,12 +329,13 @@ class Sessions {
       if (isBlind || entry === null) {
         return this.#client.put(key, text, options).then(answer);
       }
-      const data = lost === 0 ? undefined : withCookie(entry.text(), undefined);
+      // Compare without the cookie, to see whether competing writes change the session's data.
+      const data = conflicts === 0 ? undefined : withCookie(entry.text(), undefined);
       firstData ??= data;
-      const ways = ["always", ...(data === firstData ? [] : ["to changes"])];
+      const droppable = ["always", ...(data === firstData ? [] : ["to changes"])];
       const yields =
-        lost >= conflictsBeforeYielding &&
-        calls.every(({ call }) => ways.includes(call.yields ?? ""));
+        conflicts >= conflictsBeforeYielding &&
+        calls.every(({ call }) => droppable.includes(call.yields ?? ""));
       if (yields || (await this.#client.cas(key, entry.revision, text, options)).swapped) {
         return answer();
       }
@@ -339,8 +345,8 @@ class Sessions {
   }
 
   /**
-   * Returns a function that chooses between the present cookie of a request and a stored one. The
-   * later expiry wins, unless the request has chosen another lifetime.
+   * Returns a function that picks the request's cookie or the stored one. The later expiry wins, so
+   * a slow request cannot shorten a session, unless the application set the lifetime explicitly.
    */
   #cookieChooser(id: string, session: Session): (stored: string) => Cookie | undefined {
     const own = parse(JSON.stringify({ cookie: session.cookie }));
@@ -348,18 +354,18 @@ class Sessions {
     return (text) => {
       const stored = parse(text);
       const isCurrent = timeOf(own.cookie?.originalExpires) === timeOf(stored.cookie?.expires);
-      const isOlder = !isChosen && !isCurrent && this.#endOf(own) < this.#endOf(stored);
+      const isOlder = !isChosen && !isCurrent && this.#expiryOf(own) < this.#expiryOf(stored);
       return (isOlder ? stored : own).cookie;
     };
   }
 
-  /** A key expires later than its cookie, whose date is exact. */
-  #live(text: string | null): Session | null {
+  /** Checks the cookie's own expiry, because the key outlives it by the grace period. */
+  #parseUnlessExpired(text: string | null): Session | null {
     const session = text === null ? null : parse(text);
-    return session !== null && this.#endOf(session) > Date.now() ? session : null;
+    return session !== null && this.#expiryOf(session) > Date.now() ? session : null;
   }
 
-  #endOf({ cookie }: Session): number {
+  #expiryOf({ cookie }: Session): number {
     const ms = timeOf(cookie?.expires);
     return Number.isNaN(ms) ? Date.now() + this.#ttlMs : ms;
   }
@@ -370,7 +376,7 @@ class Sessions {
   }
 }
 
-/** Returns the JSON that the calls leave, if they store any, and a function that answers them. */
+/** Applies calls in order. Returns the JSON to store, if any, and a function that settles them. */
 function applyAll(
   calls: readonly PendingCall<Call, string | null>[],
   stored: string | null,

@@ -56,7 +56,8 @@ export class PrefixView {
 
   /** Do not call this constructor. `Flotilla.within` returns views. */
   constructor(client: View, caller: Caller, prefix: string) {
-    // Only the first "{" of a key counts, so names with the same tag could be on different shards.
+    // A key's first "{" begins its hash tag, which selects the shard. An empty or unclosed tag in
+    // the prefix would override the tags in the view's keys, and scatter them over shards.
     if (/^[^{]*\{(\}|[^}]*$)/.test(checkName("the prefix of a view", prefix))) {
       throw new TypeError(`the first "{" in the prefix ${prefix} must begin a whole {tag}`);
     }
@@ -67,7 +68,7 @@ export class PrefixView {
   }
 
   within(prefix: string): View {
-    return new PrefixView(this.#client, this.#caller, this.#name(prefix));
+    return new PrefixView(this.#client, this.#caller, this.#prefixed(prefix));
   }
 
   async get(
@@ -85,9 +86,9 @@ export class PrefixView {
   }
 
   async download(what: Key | Entry, options: DownloadOptions = {}): Promise<Download | null> {
-    const whole = what instanceof Entry ? wholeEntry(what) : this.#scope.key(what);
-    const keyBytes = this.#scope.shortKey(whole instanceof Entry ? whole.keyBytes : whole);
-    const download = await this.#client.download(whole, options);
+    const prefixed = what instanceof Entry ? wholeEntry(what) : this.#scope.key(what);
+    const keyBytes = this.#scope.shortKey(prefixed instanceof Entry ? prefixed.keyBytes : prefixed);
+    const download = await this.#client.download(prefixed, options);
     return download && { ...download, key: decodeUtf8(keyBytes), keyBytes };
   }
 
@@ -122,9 +123,9 @@ export class PrefixView {
     given: calls.PutOptions & calls.LoadOptions = {},
   ): Promise<Omit<PutResult, "created">> {
     const scope = this.#scope;
-    const changeShort = (entry: Entry | null) => change(scope.result(entry));
+    const changeUnprefixed = (entry: Entry | null) => change(scope.result(entry));
     const options = this.#options("update", given);
-    return scope.result(await this.#client.update(scope.key(key), changeShort, options));
+    return scope.result(await this.#client.update(scope.key(key), changeUnprefixed, options));
   }
 
   async updateJson<T>(
@@ -142,7 +143,7 @@ export class PrefixView {
   }
 
   async deletePrefix(prefix: string, given: calls.DeletePrefixOptions = {}): Promise<number> {
-    return this.#client.deletePrefix(this.#name(prefix), this.#options("deletePrefix", given));
+    return this.#client.deletePrefix(this.#prefixed(prefix), this.#options("deletePrefix", given));
   }
 
   async increment(
@@ -169,18 +170,18 @@ export class PrefixView {
   }
 
   async count(given: calls.RangeOptions = {}): Promise<number> {
-    return this.#client.count(this.#range(checkOptions("count", given)));
+    return this.#client.count(this.#rangeOptions(checkOptions("count", given)));
   }
 
   watch(given: WatchOptions = {}): AsyncGenerator<WatchEvent> {
-    const events = this.#client.watch(this.#followed(checkWatchOptions("watch", given)));
+    const events = this.#client.watch(this.#watchOptions(checkWatchOptions("watch", given)));
     return interruptible(this.#events(events), () => void events.return(undefined));
   }
 
   async mirror(given: MirrorOptions = {}): Promise<Mirror> {
     return Mirror.open(
       this.#caller,
-      this.#followed(checkWatchOptions("mirror", given)),
+      this.#watchOptions(checkWatchOptions("mirror", given)),
       this.#scope,
     );
   }
@@ -207,12 +208,12 @@ export class PrefixView {
     checkTransaction(transaction);
     const scope = this.#scope;
     const { compare, success, failure } = transaction;
-    const whole = {
+    const prefixed = {
       compare: (compare ?? []).map((each): Comparison => ({ ...each, key: scope.key(each.key) })),
       success: scope.operations<readonly Operation[]>(success),
       failure: scope.operations<readonly Operation[]>(failure ?? []),
     };
-    const result = await this.#client.txn(whole, this.#options("txn", given));
+    const result = await this.#client.txn(prefixed, this.#options("txn", given));
     const results = result.results.map((each) => scope.result(each));
     return { ...result, results } as unknown as TransactionResult<Success, Failure>;
   }
@@ -222,13 +223,13 @@ export class PrefixView {
     given: calls.KeyOptions & calls.LoadOptions = {},
   ): Promise<{ readonly [At in keyof Operations]: ResultsOf<Operations>[At] | FlotillaError }> {
     checkOperations("operations", operations);
-    const whole = this.#scope.operations<readonly Operation[]>(operations);
-    const results = await this.#client.batch(whole, this.#options("batch", given));
+    const prefixed = this.#scope.operations<readonly Operation[]>(operations);
+    const results = await this.#client.batch(prefixed, this.#options("batch", given));
     return results.map((each) => this.#scope.result(each)) as never;
   }
 
   async lock(name: string, options: LockOptions = {}): Promise<Lock> {
-    return this.#scope.lock(await this.#client.lock(this.#filledName(name), options));
+    return this.#scope.lock(await this.#client.lock(this.#nonEmptyName(name), options));
   }
 
   async elect(
@@ -236,13 +237,13 @@ export class PrefixView {
     options: ElectOptions,
     lead: (leadership: Lock) => Promise<void>,
   ): Promise<void> {
-    return this.#client.elect(this.#filledName(name), options, (lock) =>
+    return this.#client.elect(this.#nonEmptyName(name), options, (lock) =>
       lead(this.#scope.lock(lock)),
     );
   }
 
   async holder(name: string, options: CallOptions = {}): Promise<LockHolder | null> {
-    return this.#client.holder(this.#filledName(name), options);
+    return this.#client.holder(this.#nonEmptyName(name), options);
   }
 
   async enqueue(
@@ -251,13 +252,13 @@ export class PrefixView {
     given: calls.PutOptions = {},
   ): Promise<string> {
     const options = this.#options("enqueue", given);
-    const key = await this.#client.enqueue(this.#filledName(prefix), value, options);
+    const key = await this.#client.enqueue(this.#nonEmptyName(prefix), value, options);
     return key.slice(this.#scope.prefix.length);
   }
 
   async take(prefix: string, given: TakeOptions = {}): Promise<Job> {
     const options = this.#takeOptions("take", given);
-    return this.#scope.lock(await this.#client.take(this.#filledName(prefix), options));
+    return this.#scope.lock(await this.#client.take(this.#nonEmptyName(prefix), options));
   }
 
   async work(
@@ -266,17 +267,19 @@ export class PrefixView {
     run: (job: Job) => Promise<void>,
   ): Promise<void> {
     checkRun(run);
-    return this.#client.work(this.#filledName(prefix), this.#takeOptions("work", options), (job) =>
-      run(this.#scope.lock(job)),
+    return this.#client.work(
+      this.#nonEmptyName(prefix),
+      this.#takeOptions("work", options),
+      (job) => run(this.#scope.lock(job)),
     );
   }
 
   async queue(prefix: string, options: CallOptions = {}): Promise<QueueCounts> {
-    return this.#client.queue(this.#filledName(prefix), options);
+    return this.#client.queue(this.#nonEmptyName(prefix), options);
   }
 
   async *jobs(prefix: string, options: CallOptions = {}): AsyncGenerator<JobInfo> {
-    for await (const job of this.#client.jobs(this.#filledName(prefix), options)) {
+    for await (const job of this.#client.jobs(this.#nonEmptyName(prefix), options)) {
       const keyBytes = this.#scope.shortKey(job.keyBytes);
       yield { ...job, key: decodeUtf8(keyBytes), keyBytes };
     }
@@ -285,9 +288,9 @@ export class PrefixView {
   async requeue(from: string, to: string, given: RequeueOptions = {}): Promise<number> {
     const options = { ...checkOptions("requeue", given) };
     if (options.key !== undefined) {
-      options.key = this.#filledName(options.key);
+      options.key = this.#nonEmptyName(options.key);
     }
-    return this.#client.requeue(this.#filledName(from), this.#filledName(to), options);
+    return this.#client.requeue(this.#nonEmptyName(from), this.#nonEmptyName(to), options);
   }
 
   async announce(key: string, value: Value, ttl?: Duration): Promise<Announcement> {
@@ -299,19 +302,19 @@ export class PrefixView {
     ttl: Duration,
     store: (ttl: GroupTtl) => Promise<void>,
   ): Promise<Announcement> {
-    return this.#client.announceAll(this.#filledName(name), ttl, () => store(`group:${name}`));
+    return this.#client.announceAll(this.#nonEmptyName(name), ttl, () => store(`group:${name}`));
   }
 
-  #name(name: string): string {
+  #prefixed(name: string): string {
     return this.#scope.prefix + checkName("a name or a prefix", name);
   }
 
-  /** The client cannot see that a name was empty. As a queue, it would cover the whole view. */
-  #filledName(name: string): string {
+  /** Checks before adding the prefix, which hides an empty name. That queue would span the view. */
+  #nonEmptyName(name: string): string {
     if (name === "") {
       throw new TypeError("the name of a queue, a lock or a TTL group must not be empty");
     }
-    return this.#name(name);
+    return this.#prefixed(name);
   }
 
   #options<Given extends object>(method: Parameters<typeof checkOptions>[0], given: Given): Given {
@@ -321,25 +324,29 @@ export class PrefixView {
   #takeOptions<Given extends TakeOptions>(method: "take" | "work", given: Given): Given {
     const options = checkOptions(method, given);
     const { failed } = options;
-    return failed === undefined ? options : { ...options, failed: this.#filledName(failed) };
+    return failed === undefined ? options : { ...options, failed: this.#nonEmptyName(failed) };
   }
 
-  /** Translates the keys of a watch or a mirror. If it names none, it gets all keys of the view. */
-  #followed<Given extends Pick<WatchOptions, "prefix" | "key">>(options: Given): Given {
+  /** Prefixes the keys of a watch or a mirror. Without any, it covers all keys of the view. */
+  #watchOptions<Given extends Pick<WatchOptions, "prefix" | "key">>(options: Given): Given {
     const key = keysOf(options.key).map((each) => this.#scope.key(each));
-    const prefix = [options.prefix ?? []].flat().map((each) => this.#name(each));
-    return { ...options, key, prefix: key.length + prefix.length > 0 ? prefix : this.#name("") };
+    const prefix = [options.prefix ?? []].flat().map((each) => this.#prefixed(each));
+    return {
+      ...options,
+      key,
+      prefix: key.length + prefix.length > 0 ? prefix : this.#prefixed(""),
+    };
   }
 
-  #range<Given extends calls.RangeOptions>(options: Given): Given {
+  #rangeOptions<Given extends calls.RangeOptions>(options: Given): Given {
     const [start, end] = [options.start, options.end].map((key) =>
-      key === undefined ? key : this.#name(key),
+      key === undefined ? key : this.#prefixed(key),
     );
-    return { ...options, prefix: this.#name(options.prefix ?? ""), start, end };
+    return { ...options, prefix: this.#prefixed(options.prefix ?? ""), start, end };
   }
 
   async *#entries(given: calls.ListOptions, signal: AbortSignal): AsyncGenerator<Entry> {
-    const options = this.#range(checkOptions("list", given));
+    const options = this.#rangeOptions(checkOptions("list", given));
     for await (const entry of this.#client.list({ ...options, signal })) {
       yield this.#scope.entry(entry);
     }

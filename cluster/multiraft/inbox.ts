@@ -77,9 +77,9 @@ export class PeerInbox {
     const { options, turn, peers, silence, keeper, handOvers, links, heartbeats, distances } =
       this.#host;
     turn.raiseFloor(frame.floor);
-    peers.heard(from, silence.now);
-    peers.heardEpoch(from, frame.epoch);
-    peers.heardSpace(from, frame.isDiskLow);
+    peers.recordFrame(from, silence.now);
+    peers.recordEpoch(from, frame.epoch);
+    peers.recordDiskSpace(from, frame.isDiskLow);
     keeper.heard(frame.needsLongLog);
     if (frame.isStopping && peers.markStopping(from)) {
       handOvers.cancel(from);
@@ -88,11 +88,11 @@ export class PeerInbox {
       turn.outbox.echo(from, frame.sentMs, nowMs);
     }
     const roundTripMs = frame.echoMs > 0 ? Math.max(0, nowMs - frame.echoMs) : null;
-    peers.measured(from, roundTripMs);
-    if (links.heard(from, frame, roundTripMs)) {
+    peers.recordRoundTrip(from, roundTripMs);
+    if (links.recordFrame(from, frame, roundTripMs)) {
       heartbeats.sendLeaderships(from);
     }
-    distances.measured(from, roundTripMs);
+    distances.recordRoundTrip(from, roundTripMs);
     options.events.onPeerFrame(from, roundTripMs, frame.turn);
   }
 
@@ -123,9 +123,9 @@ export class PeerInbox {
 
   onPeerConnected(peer: NodeId): void {
     const { options, turn, peers, silence, links, heartbeats, digests, elections } = this.#host;
-    peers.connected(peer);
-    peers.heard(peer, silence.now);
-    links.connected(peer);
+    peers.markConnected(peer);
+    peers.recordFrame(peer, silence.now);
+    links.markConnected(peer);
     heartbeats.sendLeaderships(peer);
     digests.forget(peer);
     for (const replica of this.#host.replicas()) {
@@ -143,8 +143,8 @@ export class PeerInbox {
    */
   onPeerDisconnected(peer: NodeId, evidence: "gone" | "lost"): void {
     const { options, peers, links, idleGroups } = this.#host;
-    peers.disconnected(peer);
-    links.disconnected(peer);
+    peers.markDisconnected(peer);
+    links.markDisconnected(peer);
     for (const replica of this.#host.replicas()) {
       const { raft } = replica;
       if (raft.leader === peer || (raft.isLeader && replica.otherMembers().includes(peer))) {

@@ -127,7 +127,7 @@ export class MultiRaft {
   setDesired(desired: ReadonlyMap<ShardId, DesiredReplicas>, epoch: number): void {
     this.#state.epoch = epoch;
     this.#parts.handOvers.follow(this.#state.desired, desired);
-    this.#parts.peers.follow(desired.get(metaShard));
+    this.#parts.peers.updateReaders(desired.get(metaShard));
     this.#state.desired = desired;
     for (const shard of desired.keys()) {
       const replica = this.#replicas.get(shard);

@@ -70,7 +70,8 @@ export class NearReads {
     if (to === null) {
       return null;
     }
-    const waitMs = multiRaft.peers.patienceMs(to) + multiRaft.peers.patienceMs(leader);
+    const waitMs =
+      multiRaft.peers.responseTimeoutMs(to) + multiRaft.peers.responseTimeoutMs(leader);
     if (context.deadlineMs - this.#options.clock() < 2 * waitMs) {
       return null;
     }

@@ -15,34 +15,34 @@ export interface PayloadCollectorOptions {
 }
 
 /**
- * How much work a round may do for its space. `normal` waits for more garbage while clients write
- * or a file changes. `urgent` does not wait. `forced` also counts all files again.
+ * How eagerly a round reclaims space. `normal` defers files while clients write or garbage still
+ * accumulates. `urgent` (the disk is nearly full) does not. `forced` also recounts all files.
  */
 export type CollectionEffort = "normal" | "urgent" | "forced";
 
-/** Size of all files, relative to their live bytes, from which they count as crowded. */
+/** Space amplification (total bytes / live bytes) above which the files count as "crowded". */
 const crowdedRatio = 1.75;
 /**
- * The share of garbage from which a file is collected. If the files are crowded, at least one of
- * them has the share `crowded`.
+ * The minimum fraction of garbage for collecting a file, by situation. If the files are crowded, at
+ * least one of them reaches the threshold `crowded`, so a round always finds work.
  */
-const garbageShare = {
+const garbageThreshold = {
   busy: 1,
   changing: 3 / 4,
   crowded: 1 - 1 / crowdedRatio,
   quiet: 1 / 10,
   forced: 1 / 50,
 };
-/** The node counts as busy for `quietMs` whenever its log grows by this share of a file. */
+/** The node counts as busy for `quietMs` each time its log grows by this fraction of a file. */
 const busyShare = 1 / 16;
-/** Deleted values wait at most this multiple of `quietMs` for a quiet period. */
+/** The space of deleted values is reclaimed after this many `quietMs`, even on a busy node. */
 const waitFactorMax = 6;
-/** Number of files that a round counts after a start. Each takes up to 8,000 reads of rows. */
+/** Files whose live bytes one round counts after a restart. Each costs up to 8,000 row reads. */
 const countsPerRound = 6;
-/** A closed file below this share of the maximum size is merged with others. */
+/** A closed file below this fraction of the maximum size is merged with others. */
 const smallShare = 1 / 16;
 
-/** A file without pointers, which waits for the end of its last reader. */
+/** A file that no row refers to any more. It is deleted when its last reader has finished. */
 interface EmptiedFile {
   readonly isUnread: () => boolean;
   /** Size of the payloads that are on disk twice until the file is deleted. */
@@ -50,17 +50,18 @@ interface EmptiedFile {
 }
 
 /**
- * Returns the space of payloads that nothing points to. It moves the live payloads out of a file,
- * and then deletes the file. Only one round may run at a time.
+ * Reclaims the disk space of payloads that no row refers to. A payload is a large value that is
+ * stored in an append-only file, outside LevelDB. The collector copies a file's live payloads to
+ * another file, updates their rows, and deletes the file. Only one round may run at a time.
  */
 export class PayloadCollector {
   readonly #options: PayloadCollectorOptions;
-  /** For each file, its live bytes and the time of the round that first saw this number. */
-  readonly #seen = new WeakMap<
+  /** For each file, its live bytes and when a round last saw that number change. */
+  readonly #lastChange = new WeakMap<
     PayloadFileInfo,
     { readonly liveBytes: number; readonly ms: number }
   >();
-  /** For each file with enough deleted values, the time of the round that first saw them. */
+  /** For each file, since when its deleted values have exceeded the threshold `quiet`. */
   readonly #deletedMs = new WeakMap<PayloadFileInfo, number>();
   /** The last time at which the node was seen busy, and the log's `writtenBytes` then. */
   #busy = { ms: -Infinity, writtenBytes: 0 };
@@ -74,24 +75,24 @@ export class PayloadCollector {
     this.#options = options;
   }
 
-  /** Collects all files that are worth it, the emptiest first. */
-  async round(nowMs: number, effort: CollectionEffort): Promise<void> {
+  /** Collects every file that exceeds its garbage threshold, the emptiest first. */
+  async runRound(nowMs: number, effort: CollectionEffort): Promise<void> {
     const { table, log, state } = this.#options;
     await this.#removeEmptied();
-    for (const info of this.#dueCounts(nowMs, effort)) {
-      await this.#count(info);
+    for (const info of this.#filesToCount(nowMs, effort)) {
+      await this.#countLiveBytes(info);
     }
     const files = [...table.infos.values()]
       .map((info) => ({ info, bytes: info.bytes, liveBytes: info.liveBytes }))
       .sort((a, b) => a.liveBytes * b.bytes - b.liveBytes * a.bytes);
     let excessBytes = files.reduce((sum, it) => sum + it.bytes - crowdedRatio * it.liveBytes, 0);
     const garbageBytes = files.reduce((sum, it) => sum + it.bytes - it.liveBytes, 0);
-    // A nearly full disk refuses writes, so garbage that waits must not bring the disk near that.
+    // Defer to clients only while free space exceeds the garbage: a full disk refuses writes.
     const mayYield = (await table.files.freeBytes().catch(() => 0)) > garbageBytes;
     for (const { info, bytes, liveBytes } of files) {
-      // Clients may return in the middle of a long round.
-      const isYielding = this.#isBusy(nowMs) && mayYield;
-      if (!this.#isWorthIt(info, nowMs, effort, { isCrowded: excessBytes > 0, isYielding })) {
+      // Check for each file, because clients may resume writing during a long round.
+      const isYielding = this.#checkBusy(nowMs) && mayYield;
+      if (!this.#shouldCollect(info, nowMs, effort, { isCrowded: excessBytes > 0, isYielding })) {
         continue;
       }
       excessBytes -= bytes - liveBytes;
@@ -101,18 +102,18 @@ export class PayloadCollector {
           await appender.close();
         }
       }
-      // A closed file gets no new pointers from the log, so the log's answer stays true.
+      // The log adds no pointers to a closed file, so this result cannot become stale.
       const isFree = !info.isOpen && info.pins === 0 && !(await log.needs(info));
       const mayMove = isFree && !this.#waitsForReaders(info) && (await this.#hasSpaceFor(info));
       if (mayMove && info.pins === 0) {
-        await this.#empty(info);
+        await this.#evacuate(info);
         await this.#removeEmptied();
       }
     }
   }
 
-  /** Returns the files without a count, and now and then another one to correct its estimate. */
-  #dueCounts(nowMs: number, effort: CollectionEffort): readonly PayloadFileInfo[] {
+  /** Returns the files to count: uncounted ones, or else one per `quietMs`, to correct drift. */
+  #filesToCount(nowMs: number, effort: CollectionEffort): readonly PayloadFileInfo[] {
     const infos = [...this.#options.table.infos.values()];
     const uncounted = infos.filter(({ isCounted }) => !isCounted);
     const due = effort === "forced" ? infos : uncounted.slice(0, countsPerRound);
@@ -125,7 +126,7 @@ export class PayloadCollector {
     return next === undefined ? [] : [next];
   }
 
-  async #count(info: PayloadFileInfo): Promise<void> {
+  async #countLiveBytes(info: PayloadFileInfo): Promise<void> {
     const live = new Map<string, number>();
     await this.#unlessDamaged(info, async () => {
       for await (const { key, pointer } of liveRowsOf(this.#options.state.inner, info.number)) {
@@ -136,7 +137,7 @@ export class PayloadCollector {
     info.isCounted = true;
   }
 
-  #isBusy(nowMs: number): boolean {
+  #checkBusy(nowMs: number): boolean {
     const { log, limits } = this.#options;
     if (log.writtenBytes - this.#busy.writtenBytes >= busyShare * limits.fileBytesMax) {
       this.#busy = { ms: nowMs, writtenBytes: log.writtenBytes };
@@ -144,9 +145,9 @@ export class PayloadCollector {
     return nowMs - this.#busy.ms < limits.quietMs;
   }
 
-  /** Returns whether the file's deleted values are overdue. Replaced values never are. */
-  #isOverdue(info: PayloadFileInfo, nowMs: number): boolean {
-    if (info.bytes - info.liveBytes - info.replacedBytes < garbageShare.quiet * info.bytes) {
+  /** Tracks how long deleted values have waited, and returns whether that is too long. */
+  #checkOverdue(info: PayloadFileInfo, nowMs: number): boolean {
+    if (info.bytes - info.liveBytes - info.replacedBytes < garbageThreshold.quiet * info.bytes) {
       this.#deletedMs.delete(info);
       return false;
     }
@@ -155,7 +156,7 @@ export class PayloadCollector {
     return nowMs - sinceMs >= waitFactorMax * this.#options.limits.quietMs;
   }
 
-  #isWorthIt(
+  #shouldCollect(
     info: PayloadFileInfo,
     nowMs: number,
     effort: CollectionEffort,
@@ -163,18 +164,18 @@ export class PayloadCollector {
   ): boolean {
     const { log, limits } = this.#options;
     const { bytes, liveBytes } = info;
-    const before = this.#seen.get(info);
+    const before = this.#lastChange.get(info);
     const seen = before?.liveBytes === liveBytes ? before : { liveBytes, ms: nowMs };
-    this.#seen.set(info, seen);
+    this.#lastChange.set(info, seen);
     if (this.#emptied.has(info) || this.#damaged.get(info) === liveBytes) {
       return false;
     }
     const isQuiet = !isYielding && nowMs - seen.ms >= limits.quietMs;
-    const isDue = this.#isOverdue(info, nowMs) || isQuiet || effort !== "normal";
+    const isDue = this.#checkOverdue(info, nowMs) || isQuiet || effort !== "normal";
     const isSmall = bytes < smallShare * limits.fileBytesMax;
     if (info.isOpen) {
-      // Entries that are not applied yet look like garbage, so a busy file of the log stays open.
-      // On a nearly full disk, a small one stays open too, or each round would begin a new file.
+      // Unapplied entries look like garbage, so the log's current file stays open while it is busy.
+      // On a nearly full disk a small file stays open too, or each round would start a new one.
       const isWaiting = info === log.appender.current && !isDue;
       if (isWaiting || (effort === "urgent" && isSmall && nowMs - seen.ms < limits.quietMs)) {
         return false;
@@ -182,17 +183,20 @@ export class PayloadCollector {
     } else if (isSmall) {
       return true;
     }
-    const { busy, changing, crowded, quiet, forced } = garbageShare;
+    const { busy, changing, crowded, quiet, forced } = garbageThreshold;
     const waiting = isCrowded ? crowded : isYielding ? busy : changing;
     const share = effort === "forced" ? forced : isDue ? quiet : waiting;
     return bytes - liveBytes >= share * bytes;
   }
 
-  /** While a reader keeps the original, a move frees nothing. A long backup could fill the disk. */
+  /** Moving a file that a reader still uses frees nothing, so a long backup could fill the disk. */
   #waitsForReaders({ number, liveBytes }: PayloadFileInfo): boolean {
     const { table, limits } = this.#options;
-    const twiceBytes = [...this.#emptied.values()].reduce((sum, each) => sum + each.movedBytes, 0);
-    return liveBytes > 0 && twiceBytes >= limits.fileBytesMax && !table.watchViews(number)();
+    const duplicatedBytes = [...this.#emptied.values()].reduce(
+      (sum, each) => sum + each.movedBytes,
+      0,
+    );
+    return liveBytes > 0 && duplicatedBytes >= limits.fileBytesMax && !table.watchViews(number)();
   }
 
   /** A failed write would stop the node, so a move leaves the space of one more file free. */
@@ -201,8 +205,8 @@ export class PayloadCollector {
     return liveBytes === 0 || (await table.files.freeBytes()) >= liveBytes + limits.fileBytesMax;
   }
 
-  /** Moves all rows out of a file. The back references name them, not the estimate. */
-  async #empty(info: PayloadFileInfo): Promise<void> {
+  /** Moves all live payloads out of a file. Finds them by the exact index of back references. */
+  async #evacuate(info: PayloadFileInfo): Promise<void> {
     const { table, state } = this.#options;
     const movedBytes = info.liveBytes;
     info.isRetiring = true;
@@ -226,7 +230,7 @@ export class PayloadCollector {
     });
   }
 
-  /** Leaves a file with damaged back references alone. The verification reports it. */
+  /** Runs `run`, and skips the file if its back references are corrupt. The scrubber reports it. */
   async #unlessDamaged(info: PayloadFileInfo, run: () => Promise<void>): Promise<void> {
     try {
       await run();

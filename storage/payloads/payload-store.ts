@@ -190,7 +190,7 @@ export class PayloadStore {
       return;
     }
     this.#isTicking = true;
-    this.#round(isDiskLow ? "urgent" : "normal")
+    this.#queueRound(isDiskLow ? "urgent" : "normal")
       // The failure has stopped the store, so the next write reports it.
       .catch(() => {})
       .finally(() => {
@@ -204,7 +204,7 @@ export class PayloadStore {
    * snapshot may read them. Later rounds delete those.
    */
   collect(): Promise<void> {
-    return this.#round("forced");
+    return this.#queueRound("forced");
   }
 
   /** Stops the collector and closes the files. The caller closes the databases afterwards. */
@@ -216,9 +216,9 @@ export class PayloadStore {
     this.#table.files.close();
   }
 
-  #round(effort: CollectionEffort): Promise<void> {
+  #queueRound(effort: CollectionEffort): Promise<void> {
     const round = this.#rounds
-      .then(() => this.#collector.round(this.#nowMs, effort))
+      .then(() => this.#collector.runRound(this.#nowMs, effort))
       .catch((error: unknown) => {
         throw this.#table.fail(error);
       });

@@ -10,7 +10,7 @@ function distancesAfter(periods: readonly (readonly [ms: number, megabytes: numb
   const distances = new Distances();
   const traffic = { sentBytes: 0, receivedBytes: 0 };
   return periods.map(([ms, megabytes], at) => {
-    Array.from({ length: 20 }, () => distances.measured(peer, ms));
+    Array.from({ length: 20 }, () => distances.recordRoundTrip(peer, ms));
     traffic.sentBytes += megabytes * 1e6;
     distances.tick(
       5000 * at,

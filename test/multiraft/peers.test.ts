@@ -9,12 +9,12 @@ test("the distance of a node is its shortest round trip, and only connected node
   const [near, far] = [NodeId("n2"), NodeId("n3")];
   const peers = new Peers();
   peers.set([near, far]);
-  peers.connected(near);
-  peers.connected(far);
+  peers.markConnected(near);
+  peers.markConnected(far);
   const measure = (peer: NodeId, shortestMs: number): void => {
     for (let count = 0; count < 64; count += 1) {
-      peers.measured(peer, shortestMs + (count % 8) * 100);
-      peers.measured(peer, null);
+      peers.recordRoundTrip(peer, shortestMs + (count % 8) * 100);
+      peers.recordRoundTrip(peer, null);
     }
   };
   assert.equal(peers.farthestMs, 0);
@@ -23,7 +23,7 @@ test("the distance of a node is its shortest round trip, and only connected node
   assert.equal(peers.farthestMs, 80);
   measure(far, 200);
   assert.equal(peers.farthestMs, 200);
-  peers.disconnected(far);
+  peers.markDisconnected(far);
   assert.equal(peers.farthestMs, 1);
 });
 

@@ -144,7 +144,11 @@ test("its own processes do not hide from a node that it was once started alone",
     ...{ isConnected: (id) => id === "n1.2", ask: async () => stranger("n2") },
     ...{ split: { bansThisNode: () => false, ownSide: (all) => all } },
     ...{ addresses: { learn: () => {} }, metaLeader: () => n1 },
-    ...{ oldCopy: { peerAddresses: [], check: () => {} }, clock: () => 0, timers: systemTimers },
+    ...{
+      oldCopy: { peerAddresses: [], recordHello: () => {} },
+      clock: () => 0,
+      timers: systemTimers,
+    },
   });
   await assert.rejects(checker.checkAtStart(), /once started alone.* whole directory/);
 });
@@ -170,7 +174,7 @@ test("a node that cannot find the meta leader learns its address from a connecte
         address === "n2:new" ? answer : Promise.reject(new Error("refused")),
       split: { bansThisNode: () => false, ownSide: (all) => all },
       addresses: { learn: (all) => all.forEach((address, id) => learned.set(id, address)) },
-      oldCopy: { peerAddresses: [], check: () => {}, isLate: () => false },
+      oldCopy: { peerAddresses: [], recordHello: () => {}, isLate: () => false },
       resolver: { consider: async () => {} },
       ...{ clock: () => 0, timers: systemTimers },
     });

@@ -1,4 +1,4 @@
-/** The formats that are JSON: those of `export`, etcd and Consul, and a flat object. */
+/** Parsers for the JSON inputs of `import`: exports of Flotilla, etcd and Consul, or one object. */
 import { counted } from "../../../cluster/plural.ts";
 import { spellingOf } from "../../base/json-spelling.ts";
 import {
@@ -13,16 +13,16 @@ import { JsonReader } from "./json-reader.ts";
 import { LargeValueParts } from "./large-value-parts.ts";
 
 /**
- * Reads the output of `export`. Its first line has `export_start`, and its last line has
- * `export_count`. Files that have neither, such as those of older releases, are taken as complete.
+ * Reads the output of `export`, which begins with `export_start` and ends with `export_count`, so
+ * truncation shows. A file with neither marker, as from older releases, is assumed to be complete.
  */
 export async function* readExport(
   pieces: AsyncIterable<string>,
   context: ReadContext,
 ): AsyncGenerator<ImportItem> {
-  let unended = 0;
+  let openExports = 0;
   let count = 0;
-  let exported: number | null = null;
+  let declaredCount: number | null = null;
   let last = new FileLine(context, 1);
   /** The large value whose parts are arriving. */
   let parts: LargeValueParts | null = null;
@@ -35,10 +35,10 @@ export async function* readExport(
           `this part of a value does not follow a line with "large", or is surplus`,
         );
       } else {
-        await dropIncomplete(parts, context);
+        await handleIncompleteValue(parts, context);
         const isLarge = fields["large"] !== undefined && fields["value"] === undefined;
         parts = isLarge ? new LargeValueParts(fields, where, context.keepsLarge === true) : null;
-        // An incomplete export without keys has only its first mark.
+        // The start marker shares a line with the first key, unless the export has no keys.
         if (!isLarge && (fields["export_start"] !== true || Object.keys(fields).length > 1)) {
           yield where.item(fields);
           count++;
@@ -51,29 +51,32 @@ export async function* readExport(
         parts = null;
       }
       last = where;
-      unended += fields["export_start"] === true ? 1 : 0;
+      openExports += fields["export_start"] === true ? 1 : 0;
       if (fields["export_count"] !== undefined) {
-        unended--;
-        exported = (exported ?? 0) + Number(fields["export_count"]);
+        openExports--;
+        declaredCount = (declaredCount ?? 0) + Number(fields["export_count"]);
       }
     }
-    await dropIncomplete(parts, context);
+    await handleIncompleteValue(parts, context);
   } finally {
     await parts?.close();
   }
-  if (unended > 0) {
+  if (openExports > 0) {
     const cause = `the export is incomplete: it was cut off, and its last line is missing, or it lacks shards or damaged keys`;
     if (!context.mayBePartial) {
       throw last.error(`${cause}; --partial accepts such a file`);
     }
     context.warn(cause);
-  } else if (exported !== null && exported !== count) {
-    context.warn(`the export had ${counted(exported, "key")}, but this file has ${count}`);
+  } else if (declaredCount !== null && declaredCount !== count) {
+    context.warn(`the export had ${counted(declaredCount, "key")}, but this file has ${count}`);
   }
 }
 
 /** Refuses a large value whose last parts are missing, or leaves it out with `--partial`. */
-async function dropIncomplete(parts: LargeValueParts | null, context: ReadContext): Promise<void> {
+async function handleIncompleteValue(
+  parts: LargeValueParts | null,
+  context: ReadContext,
+): Promise<void> {
   if (parts === null) {
     return;
   }
@@ -114,7 +117,7 @@ export async function* readEtcd(
       if (name === "kvs") {
         hasList = true;
         for await (const _ of reader.elements()) {
-          yield etcdItem(...(await objectOf(reader, context)), context);
+          yield etcdItem(...(await readNextObject(reader, context)), context);
         }
       } else {
         const { value } = await reader.value();
@@ -172,7 +175,7 @@ export async function* readObject(
   }
 }
 
-/** Steps to each value of a file, whether the values follow each other or are in an array. */
+/** Yields with the reader positioned at each top-level value, or at each element of an array. */
 async function* documentsOf(reader: JsonReader): AsyncGenerator<void> {
   for (let next = await reader.peek(); next !== null; next = await reader.peek()) {
     if (next === "[") {
@@ -188,25 +191,29 @@ async function* objectsOf(
   context: ReadContext,
 ): AsyncGenerator<[ItemFields, FileLine]> {
   for await (const _ of documentsOf(reader)) {
-    yield await objectOf(reader, context);
+    yield await readNextObject(reader, context);
   }
 }
 
-async function objectOf(reader: JsonReader, context: ReadContext): Promise<[ItemFields, FileLine]> {
+async function readNextObject(
+  reader: JsonReader,
+  context: ReadContext,
+): Promise<[ItemFields, FileLine]> {
   const { value, text, line } = await reader.value();
   const where = new FileLine(context, line);
   if (typeof value !== "object" || value === null || Array.isArray(value)) {
     throw where.error(`expected a JSON object, but found ${quoted(value)}`);
   }
-  // Each name ends with a quote and a colon, so most lines need no closer look.
+  // JSON.parse silently drops duplicate names. Count the names cheaply (an unescaped quote and a
+  // colon), and parse again only if there are more names than keys.
   if ((text.match(/(?<![^\\]\\)"\s*:/g)?.length ?? 0) > Object.keys(value).length) {
     const { members, named } = spellingOf(text);
-    const lost = members.find(([name, each]) => {
+    const duplicate = members.find(([name, each]) => {
       const last = named.get(name);
       return each !== last && each.text !== last?.text;
     });
-    if (lost !== undefined) {
-      throw where.error(`${quoted(lost[0])} is given twice`);
+    if (duplicate !== undefined) {
+      throw where.error(`${quoted(duplicate[0])} is given twice`);
     }
   }
   return [value as ItemFields, where];

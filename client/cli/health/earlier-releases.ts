@@ -12,12 +12,12 @@ import type { Caller, CallOptions } from "../../connection/caller.ts";
 import { paths } from "../../connection/http/wire.ts";
 import { readBackups } from "../backup/history.ts";
 
-/** Time that a node has for its metrics. */
-const answerMs = 3000;
+/** Timeout for fetching the metrics of a node. */
+const metricsTimeoutMs = 3000;
 
 /**
- * Collects the evidence for the findings from routes that earlier releases have, too. `answer` is
- * the verdict of a newer node, which has examined a part of the nodes.
+ * Collects the input of the health checks for nodes that are too old to report their own health,
+ * from routes that old releases have. `answer` is a newer node's report on the other nodes, if any.
  */
 export async function readEvidence(
   caller: Caller,
@@ -29,7 +29,7 @@ export async function readEvidence(
   const [reconfigurations, backups, metrics] = await Promise.all([
     supports(state, "jobs") ? new ClusterAdmin(caller).jobs(options) : [],
     readBackups(caller, options),
-    caller.direct.askAll(paths.metrics, answerMs),
+    caller.direct.askAll(paths.metrics, metricsTimeoutMs),
   ]);
   const facts = views.flatMap(({ nodeId, url }) => {
     const found = metrics.find((each) => each.url === url && each.status === 200);
@@ -47,7 +47,7 @@ export async function readEvidence(
   };
 }
 
-/** Reads the facts of a node from its metrics, in the text format of Prometheus. */
+/** Extracts the health data of a node from its metrics, in the text format of Prometheus. */
 export function factsOf(metrics: string): NodeFacts {
   const samplesOf = (name: string) =>
     [...metrics.matchAll(new RegExp(`^flotilla_${name}(\\{.*\\})? (\\S+)$`, "gm"))].map(

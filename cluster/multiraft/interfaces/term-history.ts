@@ -14,18 +14,20 @@ export interface TermStart extends EntryId {
   readonly previousTerm: number;
 }
 
-/** A whole log in a few numbers, including its compacted entries. Old starts may be missing. */
+/**
+ * A summary of a log, compacted part included: its last entry, and where its recent terms begin.
+ */
 export interface LogOutline {
   readonly last: EntryId;
   readonly starts: readonly TermStart[];
 }
 
-/** The part of a `TermHistory` that outlives the process. */
+/** The persistent state of a `TermHistory`. */
 export interface StoredTerms {
   readonly starts: readonly TermStart[];
-  /** The last entry that the replica had applied before damage destroyed it. */
+  /** The last entry that the replica had applied before its data was lost to corruption. */
   readonly lost?: EntryId;
-  /** An entry at which the replica has halted, and which no replica is known to have applied. */
+  /** An entry that this replica failed to apply, and that no other is known to have applied. */
   readonly unapplied?: EntryId;
 }
 
@@ -38,19 +40,23 @@ export interface TermStore {
 
 const startsMax = 64;
 
-/** Returns whether a log certainly does not have an entry. */
+/**
+ * Returns true if the outline proves that a log lacks an entry. False if it has it, or may have.
+ */
 export function lacks({ last, starts }: LogOutline, { index, term }: EntryId): boolean {
   if (term >= last.term) {
     return term > last.term || index > last.index;
   }
+  // The entry is absent if a later term begins at or before its index, or its term was skipped.
   const next = starts.find((start) => start.term > term);
   return index >= (next ?? last).index || (next !== undefined && next.previousTerm < term);
 }
 
 /**
- * Remembers where the terms of a replica's log begin. Raft compares only entries that both logs
- * still have. With these starts, a replica can check that another log has its committed entries,
- * however much of that log is compacted.
+ * Records the index at which each term begins in a replica's log, and keeps that after compaction.
+ * Raft's consistency check compares only entries that both logs still store. With this history, a
+ * replica can also detect a leader whose compacted log lacks committed entries, as can happen after
+ * a data directory was rolled back, and refuse to be overwritten by it.
  */
 export class TermHistory {
   readonly #raft: Raft;
@@ -81,11 +87,11 @@ export class TermHistory {
       this.#term = raft.termAt(raft.appliedIndex) ?? 0;
     }
     if (this.#lost !== undefined || this.#starts.length > 0) {
-      this.#store();
+      this.#persist();
     }
   }
 
-  /** The starts among the applied entries. */
+  /** The first entry of each term, up to the last applied entry. */
   get starts(): readonly TermStart[] {
     return this.#starts;
   }
@@ -113,49 +119,49 @@ export class TermHistory {
   }
 
   /**
-   * Returns whether following a leader with this log would lose committed writes. A log of a later
-   * era does not count, because an operator has accepted that loss.
+   * Returns whether following a leader with this log would lose committed writes. A later era (the
+   * range of terms after a forced recovery) is exempt, because an operator has accepted that loss.
    */
   wouldLoseTo(outline: LogOutline): boolean {
     const { lastToKeep } = this;
     return eraOf(outline.last.term) <= eraOf(lastToKeep.term) && lacks(outline, lastToKeep);
   }
 
-  /** Returns whether `noteUnapplied` has named this entry, perhaps before a restart. */
+  /** Returns whether this entry was passed to `setUnapplied`, possibly before a restart. */
   isUnapplied({ index, term }: EntryId): boolean {
     return this.#unapplied?.index === index && this.#unapplied.term === term;
   }
 
-  /** Remembers that no client has had an answer for an entry. Null clears the record. */
-  noteUnapplied(entry: EntryId | null): void {
+  /** Records that an entry failed to apply, so no client has seen its result. Null clears that. */
+  setUnapplied(entry: EntryId | null): void {
     this.#unapplied = entry === null ? undefined : { index: entry.index, term: entry.term };
-    this.#store();
+    this.#persist();
   }
 
   /** Must be called for each applied entry. */
-  applied({ index, term }: Entry): void {
+  recordApplied({ index, term }: Entry): void {
     if (index === this.#unapplied?.index) {
-      this.noteUnapplied(null);
+      this.setUnapplied(null);
     }
     if (term !== this.#term) {
-      this.#starts = bounded([...this.#starts, { index, term, previousTerm: this.#term }]);
+      this.#starts = trimStarts([...this.#starts, { index, term, previousTerm: this.#term }]);
       this.#term = term;
-      this.#store();
+      this.#persist();
     }
     this.#index = index;
   }
 
   /** Must be called when a snapshot has replaced the log. `starts` are those of its sender. */
-  installed({ index, term }: EntryId, starts: readonly TermStart[]): void {
-    this.#starts = bounded(starts.filter((start) => start.index <= index));
+  recordSnapshot({ index, term }: EntryId, starts: readonly TermStart[]): void {
+    this.#starts = trimStarts(starts.filter((start) => start.index <= index));
     this.#lost = undefined;
     this.#unapplied = undefined;
     this.#index = index;
     this.#term = term;
-    this.#store();
+    this.#persist();
   }
 
-  #store(): void {
+  #persist(): void {
     this.#save({
       starts: this.#starts,
       ...(this.#lost && { lost: this.#lost }),
@@ -176,18 +182,18 @@ export class TermHistory {
         previousTerm = term;
       }
     }
-    return bounded(starts);
+    return trimStarts(starts);
   }
 }
 
 /**
- * Drops the oldest starts above the limit. Starts that follow skipped terms are dropped last,
+ * Trims the list to `startsMax`, oldest first. Starts that follow a skipped term are dropped last,
  * because logs diverge at an election after an outage.
  */
-function bounded(starts: TermStart[]): readonly TermStart[] {
+function trimStarts(starts: TermStart[]): readonly TermStart[] {
   while (starts.length > startsMax) {
-    const ordinary = starts.findIndex(({ term, previousTerm }) => term === previousTerm + 1);
-    starts.splice(Math.max(0, ordinary), 1);
+    const consecutive = starts.findIndex(({ term, previousTerm }) => term === previousTerm + 1);
+    starts.splice(Math.max(0, consecutive), 1);
   }
   return starts;
 }

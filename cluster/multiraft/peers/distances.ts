@@ -4,9 +4,9 @@ import type { PeerStatus } from "../interfaces/transport.ts";
 
 /** Length of a period. It is as long as the time over which loads are averaged. */
 const periodMs = 5000;
-/** Number of measurements from which a distance is known. A starting node answers late. */
+/** Minimum number of samples before a distance counts as known. A starting node answers late. */
 const measurementsMin = 16;
-/** Traffic of a link in a period from which every frame may have waited behind others. */
+/** Traffic per period above which a link is congested: every sample may include queueing delay. */
 const crowdedLinkBytes = 10 * 1024 * 1024;
 /** A round trip that is too short to matter, whatever part of it was waiting. */
 const nearMs = 5;
@@ -35,7 +35,7 @@ export class Distances {
   #periodEndMs = 0;
 
   /** Records a round trip, or nothing if it is null. */
-  measured(peer: NodeId, roundTripMs: number | null): void {
+  recordRoundTrip(peer: NodeId, roundTripMs: number | null): void {
     if (roundTripMs === null) {
       return;
     }

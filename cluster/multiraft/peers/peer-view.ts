@@ -64,7 +64,7 @@ export class PeerView {
   }
 
   /** Returns the time after which a peer's answer is overdue: a few of its usual round trips. */
-  patienceMs(peer: NodeId): number {
-    return this.#host.peers.patienceMs(peer);
+  responseTimeoutMs(peer: NodeId): number {
+    return this.#host.peers.responseTimeoutMs(peer);
   }
 }

@@ -1,21 +1,21 @@
 import type { NodeId } from "../../types.ts";
 import type { DesiredReplicas } from "../interfaces/desired-replicas.ts";
 
-/** Number of measurements in a series. The shortest one counts as the round trip time. */
+/** Number of samples in a window. Their minimum is the round trip time without queueing delays. */
 const roundTripSamples = 32;
-/** Weight of a new measurement in the usual round trip. */
-const usualWeight = 1 / 8;
-/** An answer is overdue after this many usual round trips, plus the time for the peer's turn. */
+/** Weight of a new sample in the smoothed round trip time, as in TCP (RFC 6298). */
+const smoothingFactor = 1 / 8;
+/** A response times out after this many smoothed round trips, plus the peer's processing time. */
 const timeoutRoundTrips = 3;
-const turnMs = 5;
-/** Longer measurements come from a pause, and would hide the next one. */
-const usualMsMax = 250;
+const processingMs = 5;
+/** Samples are capped, so that one stall does not inflate the timeout and hide the next stall. */
+const sampleMsMax = 250;
 
-/** Shortest round trips to a peer, in the last complete series and in the current one. */
-interface RoundTripSeries {
+/** The minimum round trip time to a peer, in the current window and in the last complete one. */
+interface RoundTripWindow {
   count: number;
-  presentMs: number;
-  lastMs: number | null;
+  currentMinMs: number;
+  lastMinMs: number | null;
 }
 
 /**
@@ -28,16 +28,15 @@ export class Peers {
   /** Epoch of the newest cluster map that each peer is known to have. */
   readonly #epochs = new Map<NodeId, number>();
   readonly #stopping = new Set<NodeId>();
-  readonly #roundTrips = new Map<NodeId, RoundTripSeries>();
-  /** Moving average of the round trips to each peer, including the delays of its load. */
-  readonly #usualMs = new Map<NodeId, number>();
-  /** Peers whose disks are nearly full. */
-  readonly #low = new Set<NodeId>();
+  readonly #roundTrips = new Map<NodeId, RoundTripWindow>();
+  /** Exponential moving average of the round trip time to each peer, including queueing delays. */
+  readonly #smoothedMs = new Map<NodeId, number>();
+  readonly #lowOnDisk = new Set<NodeId>();
   #readers: ReadonlySet<NodeId> = new Set();
   #leaving: ReadonlySet<NodeId> = new Set();
 
-  /** Notes which nodes are readers, from the replicas that the map wants for any shard. */
-  follow(desired: DesiredReplicas | undefined): void {
+  /** Records which nodes are readers (nodes that never vote), from any shard's desired replicas. */
+  updateReaders(desired: DesiredReplicas | undefined): void {
     this.#readers = new Set(desired?.readers);
     this.#leaving = new Set(desired?.leaving);
   }
@@ -53,8 +52,10 @@ export class Peers {
     const wanted = new Set(peers);
     for (const id of this.#lastHeardTick.keys()) {
       if (!wanted.has(id)) {
-        const maps = [this.#lastHeardTick, this.#epochs, this.#roundTrips, this.#usualMs];
-        [...maps, this.#connected, this.#stopping, this.#low].forEach((each) => each.delete(id));
+        const maps = [this.#lastHeardTick, this.#epochs, this.#roundTrips, this.#smoothedMs];
+        [...maps, this.#connected, this.#stopping, this.#lowOnDisk].forEach((each) =>
+          each.delete(id),
+        );
       }
     }
     for (const id of peers) {
@@ -68,60 +69,64 @@ export class Peers {
     return this.#lastHeardTick.keys();
   }
 
-  heard(peer: NodeId, tick: number): void {
+  recordFrame(peer: NodeId, tick: number): void {
     if (this.#lastHeardTick.has(peer)) {
       this.#lastHeardTick.set(peer, tick);
     }
   }
 
   /** Records a round trip, or nothing if it is null. */
-  measured(peer: NodeId, roundTripMs: number | null): void {
+  recordRoundTrip(peer: NodeId, roundTripMs: number | null): void {
     if (roundTripMs === null || !this.#lastHeardTick.has(peer)) {
       return;
     }
-    const sampleMs = Math.min(roundTripMs, usualMsMax);
-    const usualMs = this.#usualMs.get(peer) ?? sampleMs;
-    this.#usualMs.set(peer, usualMs + usualWeight * (sampleMs - usualMs));
-    const known = this.#roundTrips.get(peer) ?? { count: 0, presentMs: Infinity, lastMs: null };
+    const sampleMs = Math.min(roundTripMs, sampleMsMax);
+    const smoothedMs = this.#smoothedMs.get(peer) ?? sampleMs;
+    this.#smoothedMs.set(peer, smoothedMs + smoothingFactor * (sampleMs - smoothedMs));
+    const known = this.#roundTrips.get(peer) ?? {
+      count: 0,
+      currentMinMs: Infinity,
+      lastMinMs: null,
+    };
     known.count += 1;
-    known.presentMs = Math.min(known.presentMs, roundTripMs);
+    known.currentMinMs = Math.min(known.currentMinMs, roundTripMs);
     if (known.count === roundTripSamples) {
-      this.#roundTrips.set(peer, { count: 0, presentMs: Infinity, lastMs: known.presentMs });
+      this.#roundTrips.set(peer, {
+        count: 0,
+        currentMinMs: Infinity,
+        lastMinMs: known.currentMinMs,
+      });
     } else {
       this.#roundTrips.set(peer, known);
     }
   }
 
-  /** Returns the time after which a peer's answer is overdue, and another peer should be asked. */
-  readonly patienceMs = (peer: NodeId): number =>
-    turnMs + timeoutRoundTrips * (this.#usualMs.get(peer) ?? 0);
+  /** Returns how long to wait for a peer's response before asking another peer. */
+  readonly responseTimeoutMs = (peer: NodeId): number =>
+    processingMs + timeoutRoundTrips * (this.#smoothedMs.get(peer) ?? 0);
 
-  /**
-   * Returns the round trip to the farthest connected peer that is not a reader. Busy nodes answer
-   * late, so each round trip is the shortest measurement of a series. Returns 0 until a series is
-   * complete.
-   */
+  /** The highest minimum round trip time of any connected peer but readers. 0 if none is known. */
   get farthestMs(): number {
     const connected = [...this.#roundTrips].filter(
       ([peer]) => this.#connected.has(peer) && !this.isReader(peer),
     );
-    return Math.max(0, ...connected.map(([, { lastMs }]) => lastMs ?? 0));
+    return Math.max(0, ...connected.map(([, { lastMinMs }]) => lastMinMs ?? 0));
   }
 
-  heardEpoch(peer: NodeId, epoch: number): void {
+  recordEpoch(peer: NodeId, epoch: number): void {
     this.#epochs.set(peer, Math.max(epoch, this.#epochs.get(peer) ?? 0));
   }
 
-  heardSpace(peer: NodeId, isDiskLow: boolean): void {
+  recordDiskSpace(peer: NodeId, isDiskLow: boolean): void {
     if (isDiskLow) {
-      this.#low.add(peer);
+      this.#lowOnDisk.add(peer);
     } else {
-      this.#low.delete(peer);
+      this.#lowOnDisk.delete(peer);
     }
   }
 
   isDiskLow(peer: NodeId): boolean {
-    return this.#low.has(peer);
+    return this.#lowOnDisk.has(peer);
   }
 
   /** Returns whether the peer is known to have a cluster map of this epoch or a later one. */
@@ -134,29 +139,27 @@ export class Peers {
     return [...this.#epochs.values()].some((known) => known >= epoch);
   }
 
-  connected(peer: NodeId): void {
+  markConnected(peer: NodeId): void {
     this.#connected.add(peer);
     this.#stopping.delete(peer);
   }
 
-  disconnected(peer: NodeId): void {
+  markDisconnected(peer: NodeId): void {
     this.#connected.delete(peer);
   }
 
   /** Records that the peer's process is stopping. Returns true if this was not known. */
   markStopping(peer: NodeId): boolean {
-    const isNews = this.#lastHeardTick.has(peer) && !this.#stopping.has(peer);
-    if (isNews) {
+    const isNew = this.#lastHeardTick.has(peer) && !this.#stopping.has(peer);
+    if (isNew) {
       this.#stopping.add(peer);
     }
-    return isNews;
+    return isNew;
   }
 
-  /**
-   * Returns whether leadership can be handed over to the peer. Returns false if its process is
-   * stopping, or if its disk is nearly full.
-   */
-  readonly mayLead = (peer: NodeId): boolean => !this.#stopping.has(peer) && !this.#low.has(peer);
+  /** Returns whether the peer can take over leadership: it is neither stopping nor low on disk. */
+  readonly mayLead = (peer: NodeId): boolean =>
+    !this.#stopping.has(peer) && !this.#lowOnDisk.has(peer);
 
   isConnected(peer: NodeId): boolean {
     return this.#connected.has(peer);

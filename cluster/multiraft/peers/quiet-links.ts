@@ -61,7 +61,7 @@ export class QuietLinks {
     return link !== undefined && this.#isQuiet(link, this.#host.options.limits.silentPeerTicks);
   }
 
-  connected(peer: NodeId): void {
+  markConnected(peer: NodeId): void {
     const now = this.#host.now();
     this.#links.set(peer, {
       neededUntil: now + firstTimeouts * this.#host.options.raft.electionTicks,
@@ -72,12 +72,12 @@ export class QuietLinks {
     });
   }
 
-  disconnected(peer: NodeId): void {
+  markDisconnected(peer: NodeId): void {
     this.#links.delete(peer);
   }
 
   /** Records a frame. Returns true if the peer has begun to need the link, and awaits an answer. */
-  heard(peer: NodeId, frame: Frame, roundTripMs: number | null): boolean {
+  recordFrame(peer: NodeId, frame: Frame, roundTripMs: number | null): boolean {
     for (const suspect of frame.suspects ?? []) {
       this.need(suspect);
     }
@@ -125,7 +125,7 @@ export class QuietLinks {
       const isQuiet = this.#isQuiet(link);
       if (isQuiet) {
         // The time for an answer begins only when the link is needed, and includes the round trip.
-        peers.heard(peer, now + link.roundTripTicks);
+        peers.recordFrame(peer, now + link.roundTripTicks);
       }
       const isSilent = peers.isSilent(peer, now, options.limits.silentPeerTicks);
       if (this.#partners.has(peer) && isSilent && !link.isReported) {

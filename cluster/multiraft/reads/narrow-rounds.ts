@@ -23,8 +23,10 @@ export class NarrowRounds {
     if (round === null || this.#open.get(replica)?.round === round) {
       return;
     }
-    const patienceMs = Math.max(...round.members.map((peer) => this.#host.peers.patienceMs(peer)));
-    const dueMs = this.#host.options.clock() + patienceMs;
+    const timeoutMs = Math.max(
+      ...round.members.map((peer) => this.#host.peers.responseTimeoutMs(peer)),
+    );
+    const dueMs = this.#host.options.clock() + timeoutMs;
     this.#open.set(replica, { round, dueMs });
     this.#checkAt(dueMs);
   }

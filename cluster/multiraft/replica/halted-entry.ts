@@ -50,7 +50,7 @@ export class HaltedEntry implements Halt {
   heardApplied(index: LogIndex): void {
     if (index >= this.index && !this.#isOvertaken) {
       this.#isOvertaken = true;
-      this.#terms.noteUnapplied(null);
+      this.#terms.setUnapplied(null);
     }
   }
 }

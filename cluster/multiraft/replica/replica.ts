@@ -372,7 +372,7 @@ export class Replica {
     }
     this.#configuration = configuration;
     this.retention.applied(entry);
-    this.terms.applied(entry);
+    this.terms.recordApplied(entry);
     this.state.applied(entry, results.length);
     this.proposals.applied(entry, results);
     if (entry.index === this.comparison.wantedIndex) {
@@ -436,7 +436,7 @@ export class Replica {
     this.#halt = halt;
     if (entry.index > this.#maybeAppliedIndex) {
       this.#maybeAppliedIndex = LogIndex(entry.index - 1);
-      this.terms.noteUnapplied(entry);
+      this.terms.setUnapplied(entry);
     }
     this.proposals.stop();
     this.reads.stop();
@@ -485,7 +485,7 @@ export class Replica {
     if (this.#halt !== null) {
       assert(!this.state.isTorn, "a halted replica restarts only from its rebuilt state");
       this.retention.reset();
-      this.terms.installed(
+      this.terms.recordSnapshot(
         { index: keptIndex, term: raft.termAt(keptIndex) ?? 0 },
         this.terms.starts,
       );
@@ -581,7 +581,7 @@ export class Replica {
       }
       this.#configuration = write.snapshot.configuration;
       this.retention.reset();
-      this.terms.installed(write.snapshot, this.#installedStarts);
+      this.terms.recordSnapshot(write.snapshot, this.#installedStarts);
       this.comparison.clear();
       this.proposals.skippedTo(write.snapshot.index);
       this.#options.onInstalled();

@@ -7,11 +7,16 @@ export interface WritingContext extends RequestContext {
   readonly writes?: WriteTracker;
 }
 
-/** Remembers whether a request of several steps may have changed something. */
+/**
+ * Tracks whether a request with several writes may have changed anything. If a later step is
+ * refused, the client must not be told "not applied", because an earlier step may have been.
+ */
 export class WriteTracker {
   #hasWritten = false;
 
-  /** Runs such a request. After its first write, its error no longer says "not applied". */
+  /**
+   * Runs a request. If it is refused after a write, rethrows the error with `applied: "unknown"`.
+   */
   static async during<T>(request: (writes: WriteTracker) => Promise<T>): Promise<T> {
     const writes = new WriteTracker();
     try {
@@ -27,13 +32,12 @@ export class WriteTracker {
     }
   }
 
-  /** Records that something may have changed. */
-  note(): void {
+  markWritten(): void {
     this.#hasWritten = true;
   }
 
-  /** Awaits a write, and records it unless it is certainly refused. */
-  async of<T>(write: Promise<T>, hasChanged: (result: T) => boolean = () => true): Promise<T> {
+  /** Awaits a write, and records it unless it was refused or `hasChanged` returns false. */
+  async track<T>(write: Promise<T>, hasChanged: (result: T) => boolean = () => true): Promise<T> {
     try {
       const result = await write;
       this.#hasWritten ||= hasChanged(result);
@@ -44,17 +48,17 @@ export class WriteTracker {
     }
   }
 
-  /** Like `of`, for a proposal to the meta shard. */
-  ofProposal(proposal: Promise<MetaDecision>): Promise<MetaDecision> {
-    return this.of(proposal, (it) => it.type === "changed" || it.followsLostAnswer === true);
+  /** Like `track`, for a proposal to the meta shard. An attempt without an answer counts too. */
+  trackProposal(proposal: Promise<MetaDecision>): Promise<MetaDecision> {
+    return this.track(proposal, (it) => it.type === "changed" || it.followsLostAnswer === true);
   }
 }
 
 /**
- * Returns the error of a request whose step has failed after an earlier one has changed something.
- * A refusal becomes `outcome_unknown`, because clients of keys rely on the status alone.
+ * Returns the error to report when a step fails after an earlier step has changed data. A refusal
+ * becomes `outcome_unknown`, because clients of the key API look only at the HTTP status.
  *
- * @param changed says what the earlier step has left behind
+ * @param changed describes the effect of the earlier step, for the error message
  */
 export function afterWrite(changed: string, cause: unknown): unknown {
   if (!isRefusal(cause)) {

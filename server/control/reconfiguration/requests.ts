@@ -177,7 +177,7 @@ export class ReconfigurationRequests implements ClusterOperations {
             const node = map.nodes.find((each) => each.id === id);
             return node === undefined ? nothing : step(node, map, reconfigurations);
           });
-          results.push(await writes.of(decided));
+          results.push(await writes.track(decided));
           await this.#options.catchUp();
         }
       }
@@ -330,7 +330,7 @@ export class ReconfigurationRequests implements ClusterOperations {
     return WriteTracker.during(async (writes) => {
       // Two voters need two steps; see `orderFor`.
       for (let step = 0, first: NodeId | undefined; first !== leader; step++) {
-        first = await writes.of(this.#reorder(id, leader, deadlineMs, once?.step(String(step))));
+        first = await writes.track(this.#reorder(id, leader, deadlineMs, once?.step(String(step))));
       }
     });
   }
@@ -407,7 +407,9 @@ export class ReconfigurationRequests implements ClusterOperations {
           // A later attempt may find something to do.
           return once === undefined ? result : (JSON.parse(await once.keep(note)) as T);
         }
-        const outcome = await writes.ofProposal(once?.propose(command, note) ?? propose(command));
+        const outcome = await writes.trackProposal(
+          once?.propose(command, note) ?? propose(command),
+        );
         if (outcome.type === "changed") {
           return result;
         }

@@ -114,7 +114,7 @@ export class MajorityRecovery implements RecoveryService {
       const { map, recovery } = meta;
       if (map !== null && recovery?.id === id) {
         if (await this.#continue(await this.#census(map), recovery, deadlineMs, writes)) {
-          writes.note();
+          writes.markWritten();
           const result = this.#finish(map, recovery, isNew);
           const isClosed = await this.#settle(map, recovery, deadlineMs);
           const { restore } = meta;
@@ -206,7 +206,7 @@ export class MajorityRecovery implements RecoveryService {
       return this.#revive(recovery, [meta], writes);
     }
     const ifEpoch = census.map.epoch;
-    const outcome = await writes.ofProposal(
+    const outcome = await writes.trackProposal(
       this.#core.meta.propose({ type: "ban", recovery, ifEpoch }),
     );
     if (outcome.type === "refused") {
@@ -283,7 +283,7 @@ export class MajorityRecovery implements RecoveryService {
     const objection = states.find((state) => state !== null && state.objection !== "")?.objection;
     // A node that objects to one shard may have revived another.
     if (revivals.length > Number(objection !== undefined)) {
-      writes.note();
+      writes.markWritten();
     }
     if (objection !== undefined) {
       throw clusterRefuses(`${objection}. ${again}`);

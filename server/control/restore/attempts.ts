@@ -45,7 +45,7 @@ export class RestoreAttempts {
     if (!this.#isUnsettled(await readMark(this.#core))) {
       return this.#core.meta.restore;
     }
-    writes?.note();
+    writes?.markWritten();
     await this.#settlement.settle(deadlineMs);
     return this.#settled(await readMark(this.#core));
   }

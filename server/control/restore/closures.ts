@@ -67,7 +67,7 @@ export class Closures {
     if (closure.phase !== "closing" && closure.phase !== "opening") {
       return closure;
     }
-    context.writes?.note();
+    context.writes?.markWritten();
     await this.#setGates(closure, context);
     return this.#replace((now) => closureAfterGates(now, closure), context);
   }
@@ -105,7 +105,7 @@ export class Closures {
         ifStep: 0,
         change: { type: "overrule", id },
       });
-      await (context.writes?.ofProposal(proposal) ?? proposal);
+      await (context.writes?.trackProposal(proposal) ?? proposal);
     }
     // The verdict may have closed the cluster just now.
     const closure = await this.read();
@@ -205,7 +205,7 @@ export class Closures {
         return closure;
       }
       const proposal = this.#core.meta.propose({ type: "closure", closure });
-      const outcome = await (writes?.ofProposal(proposal) ?? proposal);
+      const outcome = await (writes?.trackProposal(proposal) ?? proposal);
       if (outcome.type === "refused") {
         throw clusterRefuses(outcome.reason);
       }

@@ -48,7 +48,7 @@ export async function changeMark(
       return before;
     }
     const mark = { ...next, step: (before?.step ?? 0) + 1 };
-    const outcome = await writes.ofProposal(
+    const outcome = await writes.trackProposal(
       core.meta.propose({ type: "restore", mark, access: null, ...beside }),
     );
     if (outcome.type === "refused") {

@@ -9,7 +9,11 @@ import { readMark } from "./marks.ts";
 import type { NamespaceWork } from "./namespace-work.ts";
 import { type RestoreAttempts, refuseDrops } from "./attempts.ts";
 
-/** Makes a step in the load of one namespace, in a whole restore or while clients work. */
+/**
+ * Runs one step (`check`, `begin`, `load` or `end`) of loading a namespace, and resolves to its
+ * shard. `request.run` names the restore of the whole cluster to which the load belongs. If it is
+ * null, the namespace is loaded alone, and the restore mark must show no whole restore in progress.
+ */
 export async function loadNamespace(
   core: NodeCore,
   attempts: RestoreAttempts,
@@ -30,11 +34,13 @@ export async function loadNamespace(
   } else if (step === "end") {
     throw new ServiceError("bad_request", "the finish of a restore opens its namespaces");
   } else {
-    // A namespace that is created has no attempt yet with which it could refuse a late request.
+    // A new namespace has no fencing token yet with which to refuse a superseded attempt. So catch
+    // up with the meta shard first, and let `continue` check against the current mark.
     if (step === "begin") {
       await readMark(core);
     }
     const mark = await attempts.continue(run, request.records);
+    // A standby passes its attempt number as a fencing token: namespaces refuse lower ones.
     const isFenced = mark.standby && hasFeature(router.table.featureLevel, "standby_steps");
     attempt = isFenced ? mark.attempt : null;
   }

@@ -115,7 +115,7 @@ export class NamespaceWork {
    */
   async #clear(head: NamespaceHead, shard: ShardId, attempt: number): Promise<boolean> {
     // The next load then gets a higher number.
-    await this.#writes.of(this.#loader.admin.noteLoad(shard, this.#context.deadlineMs, attempt));
+    await this.#writes.track(this.#loader.admin.noteLoad(shard, this.#context.deadlineMs, attempt));
     let leases: readonly bigint[] = [];
     for (let count = 0; count < clearedMax.commands; count++) {
       const step = { type: "load_clear", leases: leases.slice(0, clearedMax.leases) } as const;
@@ -165,7 +165,7 @@ export class NamespaceWork {
     namespaces: readonly Pick<NamespaceShardRecord, "id" | "namespace">[],
   ): Promise<void> {
     for (const { id, namespace } of namespaces) {
-      await this.#writes.of(
+      await this.#writes.track(
         this.#loader.admin.delete(namespace.name, this.#context.deadlineMs, { shard: id }),
       );
     }
@@ -336,13 +336,13 @@ export class NamespaceWork {
   ): Promise<ShardId> {
     const { name, quotaBytes, historyMs } = head;
     const put = (settings: object) =>
-      this.#writes.of(this.#loader.admin.put(name, settings, this.#context.deadlineMs));
+      this.#writes.track(this.#loader.admin.put(name, settings, this.#context.deadlineMs));
     const settings = quotaBytes > 0 ? { quotaBytes, historyMs } : {};
     const { id } = found?.namespace.isOpen === true ? found : await put(found ? {} : settings);
     await this.#load(head, id, { type: "load_begin" });
     // A survivor that has missed the whole load could not tell it from an unused namespace.
     if (this.#loader.has("noted_loads") && found?.namespace.hasLoad !== true) {
-      await this.#writes.of(this.#loader.admin.noteLoad(id, this.#context.deadlineMs));
+      await this.#writes.track(this.#loader.admin.noteLoad(id, this.#context.deadlineMs));
     }
     const isSame =
       found?.namespace.quotaBytes === quotaBytes && found.namespace.historyMs === historyMs;
@@ -380,7 +380,7 @@ export class NamespaceWork {
       () => null,
       (error: unknown) => (error instanceof Refused ? error.reason : Promise.reject(error)),
     );
-    return this.#writes.of(sent, (reason) => reason === null);
+    return this.#writes.track(sent, (reason) => reason === null);
   }
 
   async #shardsOf(outline: readonly BackupRecord[]) {

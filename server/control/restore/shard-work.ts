@@ -338,7 +338,7 @@ export class ShardWork {
 
   #resultOf(answer: ReturnType<Router["executeShard"]>): Promise<CommandResult> {
     // A load that ends with `upload_lost` has stored the keys before that value.
-    return this.#writes.of(
+    return this.#writes.track(
       answer.then(({ value }) => value.result),
       ({ type }) => type !== "restore_superseded" && type !== "restoring",
     );

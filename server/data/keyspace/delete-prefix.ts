@@ -15,7 +15,7 @@ import { requireShardOfFence } from "./shard-rules.ts";
 /** The keys to delete. */
 export interface DeletePrefixRequest {
   readonly prefix: Uint8Array;
-  /** The key from which an earlier deletion continues. Null: the first key with the prefix. */
+  /** The `next` of an earlier call, to resume it. Null starts at the first key with the prefix. */
   readonly start: Uint8Array | null;
   /** Maximum number of keys to delete. */
   readonly limit: number;
@@ -27,24 +27,24 @@ export interface DeletePrefixRequest {
 export interface DeletePrefixResult {
   /** Number of keys that have certainly been deleted. */
   readonly count: number;
-  /** Set if further keys may have been deleted. */
+  /** Set if `count` is only a lower bound, because some deletions have an unknown outcome. */
   readonly isAtLeast?: boolean;
-  /** The key from which the deletion must continue. Null if it is complete. */
+  /** The key at which to resume the deletion. Null if it is complete. */
   readonly next: Uint8Array | null;
-  /** Whether an earlier request with the same Idempotency-Key has chosen the keys. */
+  /** Whether an earlier request with the same Idempotency-Key has batch the keys. */
   readonly replayed?: boolean;
 }
 
-/** Limits of the keys that are deleted at the same time. */
-const stepKeys = 1024;
-const stepBytes = 256 * 1024;
-/** Size at which a choice is full. With two more keys, it still fits into a kept answer. */
-const choiceBytes = stateLimits.answerBytesMax - 9 * 1024;
+/** Maximum number and total size of the keys in one batch of concurrent deletions. */
+const batchKeysMax = 1024;
+const batchBytesMax = 256 * 1024;
+/** Size limit of a batch that is stored for retries. The margin leaves space for two more keys. */
+const storedBatchBytesMax = stateLimits.answerBytesMax - 9 * 1024;
 
 /**
  * Deletes the first keys with a prefix, in byte order.
  *
- * Each key is a write of its own, so the request is not atomic. If a deletion or the scan fails
+ * Each key is a write of its scanned, so the request is not atomic. If a deletion or the scan fails
  * after deletions have succeeded, `next` is the first key that may be left. If none has succeeded,
  * the function throws the error.
  */
@@ -74,13 +74,13 @@ export async function deletePrefix(
       bytesMax: limits.pageBytesMax,
       consistency: { type: "linearizable" },
     });
-  // One Idempotency-Key serves all pages of a deletion.
+  // The client sends the same Idempotency-Key for every page, so append the page's start key.
   const page = idempotency && { ...idempotency, key: `${idempotency.key}\n${latin1Of(position)}` };
   const choices = choicesOf(gatekeeper, prefix, page);
   const deletions = new KeyDeletions(gatekeeper, call, fence, onDeleted);
   return choices === null
     ? deleteScanned(deletions, scanFrom(position), position, limit)
-    : deleteOnce(deletions, { choices, call, scanFrom }, position, limit);
+    : deleteIdempotently(deletions, { choices, call, scanFrom }, position, limit);
 }
 
 async function deleteScanned(
@@ -92,17 +92,17 @@ async function deleteScanned(
   let count = 0;
   let next: Uint8Array | null = start;
   for (let left = limit; left > 0 && next !== null;) {
-    let chosen: Chosen;
+    let batch: KeyBatch;
     try {
-      chosen = await choose(scan, Math.min(left, stepKeys), stepBytes);
+      batch = await readBatch(scan, Math.min(left, batchKeysMax), batchBytesMax);
     } catch (error) {
       if (count === 0) {
         throw error;
       }
       return { count, next };
     }
-    left -= chosen.keys.length;
-    const { deleted, errors, firstFailed } = await deletions.run(chosen.keys, null);
+    left -= batch.keys.length;
+    const { deleted, errors, firstFailed } = await deletions.run(batch.keys, null);
     count += deleted;
     // Report an unknown outcome before any other error. Otherwise the client would conclude that
     // nothing has changed.
@@ -113,25 +113,29 @@ async function deleteScanned(
     if (firstFailed !== null) {
       return { count, next: firstFailed, isAtLeast: isUnknown(failure) };
     }
-    next = chosen.next;
+    next = batch.next;
   }
   return { count, next };
 }
 
 /** The parts that a deletion with an Idempotency-Key needs to choose its keys. */
-interface Chooser {
+interface BatchSource {
   readonly choices: KeyedChoices;
   readonly call: Call;
   readonly scanFrom: (start: Uint8Array) => MergedScan;
 }
 
 /**
- * Deletes keys for a request with an Idempotency-Key. Only a lost fence, which every repetition
- * meets at the same key, gives a partial answer. After another failure, a repetition goes on.
+ * Deletes keys for a request with an Idempotency-Key. A retry must not delete keys that were
+ * written since the first attempt. So each batch of keys (a "choice") is stored in the prefix's
+ * shard before it is deleted, and a retry gets the stored batch instead of its own scan.
+ *
+ * All attempts must give the same answer. So only a lost lock, which stops each of them at the same
+ * key, gives a partial result. Any other failure throws, and a retry completes the work.
  */
-async function deleteOnce(
+async function deleteIdempotently(
   deletions: KeyDeletions,
-  { choices, call, scanFrom }: Chooser,
+  { choices, call, scanFrom }: BatchSource,
   start: Uint8Array,
   limit: number,
 ): Promise<DeletePrefixResult> {
@@ -140,10 +144,14 @@ async function deleteOnce(
   let next: Uint8Array | null = start;
   try {
     for (let left = limit; left > 0 && next !== null; choices.next()) {
-      const own = await choose(scanFrom(next), left, choiceBytes);
-      const kept = await choices.keep([own.next ?? new Uint8Array(0), ...own.keys], call.step());
-      const [after, ...keys]: readonly Uint8Array[] = kept?.choice ?? [];
-      replayed &&= kept?.replayed === true;
+      const scanned = await readBatch(scanFrom(next), left, storedBatchBytesMax);
+      // The first element is the key at which the scan resumes, or empty at the end of the scan.
+      const stored = await choices.keep(
+        [scanned.next ?? new Uint8Array(0), ...scanned.keys],
+        call.step(),
+      );
+      const [after, ...keys]: readonly Uint8Array[] = stored?.choice ?? [];
+      replayed &&= stored?.replayed === true;
       next = after?.length ? after : null;
       left -= keys.length;
       const { deleted, errors, firstFailed } = await deletions.run(keys, choices.key());
@@ -162,13 +170,13 @@ async function deleteOnce(
   return { count, next, replayed };
 }
 
-/** Some keys of a scan, and the position after them. It is null at the end of the scan. */
-interface Chosen {
+/** Consecutive keys of a scan. `next` is where the scan resumes, or null at its end. */
+interface KeyBatch {
   readonly keys: readonly Uint8Array[];
   readonly next: Uint8Array | null;
 }
 
-async function choose(scan: MergedScan, limit: number, bytesMax: number): Promise<Chosen> {
+async function readBatch(scan: MergedScan, limit: number, bytesMax: number): Promise<KeyBatch> {
   const keys: Uint8Array[] = [];
   let next = (await scan.fill()) ? scan.peek() : null;
   for (let bytes = 0; next !== null && keys.length < limit && bytes < bytesMax;) {

@@ -12,39 +12,41 @@ import type { ShardId } from "../../../cluster/types.ts";
 import type { Call } from "./call.ts";
 import type { GateCommand } from "../../../storage/commands/closure.ts";
 
-/** The part of a `Call` that a restore can provide, too. */
+/** The subset of `Call` that internal callers without a client, such as a restore, can provide. */
 export type StepCall = Pick<Call, "step" | "timeoutMs" | "isOpen">;
 
-/** An answer, with the revision that the namespace had then. */
+/** A response, with the revision of the namespace at which it was produced. */
 export interface AtRevision {
   readonly revision: number;
 }
 
-/** The part of an answer that has a list: a range, or the previous versions of a write. */
+/** The source of a list of key-value pairs: a range read, or the previous values of a write. */
 export type ListKind = "range" | "put" | "delete";
 
-/** The bytes in which a protocol sends lists of versions. */
+/** How a protocol encodes lists of key-value pairs, so that large responses can be streamed. */
 export interface ListForm {
-  /** Size of the versions of one answer up to which its lists are arrays. */
+  /** Up to this total size, the lists of a response are returned as plain arrays. */
   readonly plainBytesMax: number;
-  /** Size of the encoded lists of one answer up to which they may be read only once. */
+  /**
+   * Up to this total encoded size, lists may stay in memory. Larger ones are read again to send.
+   */
   readonly keptBytesMax: number;
   encode(kvs: readonly KeyValue[], kind: ListKind): Uint8Array;
   /** Returns the size that `encode` gives. A protocol that needs no size may return 0. */
   sizeOf(kvs: readonly KeyValue[]): number;
 }
 
-/** An encoded list of at least one version. Its memory is counted until the call ends. */
+/** A non-empty encoded list that is streamed. It counts as used memory until the call ends. */
 export interface LongList {
   readonly bytes: number;
   /**
-   * Yields the list as fast as the caller takes it. Throws if its revision can no longer be read,
-   * or the client has lost its right. After a write, that error is always `outcome_unknown`.
+   * Yields the list in chunks, with backpressure. Throws if its revision can no longer be read, or
+   * the client has lost its permission. After a write, that error is always `outcome_unknown`.
    */
   pieces(): AsyncIterable<Uint8Array>;
 }
 
-/** The state of a lease. */
+/** The time to live of a lease, and the keys that are attached to it. */
 export interface LeaseState extends AtRevision {
   /** Whole seconds that are left. -1 if there is no such lease. */
   readonly remainingSeconds: number;
@@ -69,7 +71,7 @@ export type WatchMessage = AtRevision &
     | { readonly type: "created"; readonly id: bigint }
     /** A watch could not begin. */
     | { readonly type: "refused"; readonly id: null; readonly reason: string }
-    /** Has whole revisions. */
+    /** The events of one or more revisions. A revision is never split across messages. */
     | { readonly type: "events"; readonly id: bigint; readonly events: readonly NamespaceEvent[] }
     /** The events of one revision that is too large for memory. Each `read` yields them anew. */
     | {
@@ -77,7 +79,7 @@ export type WatchMessage = AtRevision &
         readonly id: bigint;
         readonly read: () => AsyncIterable<readonly NamespaceEvent[]>;
       }
-    /** The watch, or with null every watch of the stream, has got everything up to `revision`. */
+    /** All events up to `revision` have been sent: for this watch, or for all if `id` is null. */
     | { readonly type: "progress"; readonly id: bigint | null }
     /** The watch has ended, because it needs revisions below `compacted`. */
     | { readonly type: "compacted"; readonly id: bigint; readonly compacted: number }
@@ -94,13 +96,13 @@ export interface WatchClient {
 
 /** The watches of one client. The protocol must await `add` before it handles the next request. */
 export interface WatchSet {
-  /** Resolves when all messages are sent and the client has room. Null if that is so now. */
+  /** Backpressure: resolves when the client can take more messages. Null if it can already. */
   readonly room: Promise<void> | null;
   has(id: bigint): boolean;
   /**
    * Sends `created`, and then the events. Rejects if this watch cannot begin; others continue.
-   * `isPipelined` says that the request had arrived before the last `add` without that flag began,
-   * so that both can share one confirmation.
+   * `isPipelined` means that the request was already waiting when the last non-pipelined `add`
+   * began. It can then reuse that call's linearizable read of the current revision.
    */
   add(id: bigint, watch: NamespaceWatch, isPipelined?: boolean): Promise<void>;
   /** Sends `refused`, after all earlier messages. */
@@ -112,7 +114,7 @@ export interface WatchSet {
   close(): void;
 }
 
-/** A part of a restore or an import. A repetition changes nothing. */
+/** One idempotent step of loading a namespace, in a restore or an import. */
 export type LoadStep =
   /** Closes the namespace for writes, or opens it. */
   | GateCommand
@@ -120,14 +122,15 @@ export type LoadStep =
   | { readonly type: "load_begin" }
   /** Stores up to 2 MiB of records with their revisions, removes some, or opens the namespace. */
   | FencedStep
-  /** Refused with `loading` after a step of a later attempt. */
+  /** A step with a fencing token. Refused with `loading` once a higher `attempt` has been seen. */
   | { readonly type: "load_fenced"; readonly attempt: number; readonly step: FencedStep | null };
 
 /**
- * One namespace, as a protocol uses it. Methods reject with `Refused` or a `ServiceError`. Each
- * operation has the time limit of its call anew, so one call can serve a whole stream.
+ * A namespace is a keyspace with etcd's data model (revisions, leases, watches) on one shard. This
+ * is its interface for protocols. Methods reject with `Refused` or a `ServiceError`. The call's
+ * timeout applies to each operation separately, so one call can serve a whole stream.
  *
- * Roles name the key K of the namespace N as `namespaces/N/K`.
+ * In the permissions of a role, the key K of the namespace N is written `namespaces/N/K`.
  */
 export interface Namespace {
   readonly name: string;
@@ -136,34 +139,34 @@ export interface Namespace {
   isFull(usedBytes: number): boolean;
   /** Throws `no_such_namespace` if the namespace has been deleted. */
   checkExists(): void;
-  /** The protocol has checked the number of operations, and that no key is written twice. */
+  /** Runs a read, write or transaction. The caller checks its size and for duplicate writes. */
   run(request: KeyRequest, call: Call, form: ListForm): Promise<KeyAnswer<LongList>>;
-  /** Without a form, the answer is whole, or fails because the client may not hold that much. */
+  /** Like the above, but builds the whole response in memory, or fails at the client's limit. */
   run(request: KeyRequest, call: Call): Promise<KeyAnswer>;
   /** With `isPhysical`, resolves only when the old versions are removed. */
   compact(revision: number, isPhysical: boolean, call: Call): Promise<AtRevision>;
-  /** Resolves when the versions that the last compaction has given up are removed. */
+  /** Waits until the versions that the last compaction discarded are physically removed. */
   swept(call: Call): Promise<AtRevision>;
-  /** Chooses an id if `id` is 0. */
+  /** Creates a lease. Chooses a random id if `id` is 0. */
   grant(id: bigint, ttlSeconds: number, call: Call): Promise<AtRevision & LeaseRecord>;
   revoke(id: bigint, call: Call): Promise<AtRevision>;
   /** Resolves to 0 seconds if there is no such lease. */
   renew(id: bigint, call: Call): Promise<AtRevision & { readonly ttlSeconds: number }>;
   lease(id: bigint, withKeys: boolean, call: Call): Promise<LeaseState>;
   leases(call: Call): Promise<AtRevision & { readonly ids: readonly bigint[] }>;
-  /** Needs no permission. Without `isConfirmed`, the counters may be out of date. */
+  /** Needs no permission. `isConfirmed` makes the read linearizable; otherwise it may be stale. */
   status(isConfirmed: boolean, call: StepCall): Promise<NamespaceStatus>;
   /** Opens a stream of watches. It counts as one watcher of the node. */
   watch(client: WatchClient, call: Call): WatchSet;
   /** Needs the permission `admin`. */
   load(step: LoadStep, call: StepCall): Promise<AtRevision>;
-  /** Reads the first keys from `start` on, also during a load. The caller checks the rights. */
+  /** Reads a page of keys from `start`, even during a load. The caller checks permissions. */
   loaded(start: Uint8Array, call: StepCall): Promise<AnswerTo<"loaded">>;
-  /** Like `leases`, but also during a load. The caller checks the rights. */
+  /** Like `leases`, but works during a load. The caller checks permissions. */
   loadedLeases(call: StepCall): Promise<AnswerTo<"leases">>;
 }
 
-/** The namespaces of the cluster. */
+/** Looks up the namespaces of the cluster by name. */
 export interface Namespaces {
   /**
    * Returns a namespace that is open, or waits for it until the call's time limit. Rejects with

@@ -241,7 +241,7 @@ export class Member {
     if (clusterId === null || peer.clusterId !== clusterId || isDouble) {
       return false;
     }
-    this.oldCopy.check(peer);
+    this.oldCopy.recordHello(peer);
     if (this.#core.meta.newestMap === null && peer.seen !== undefined) {
       this.#core.addresses.meet(peer.nodeId, peer.peerAddress);
     }

@@ -149,7 +149,7 @@ export class MembershipChecker {
         const response = await ask(address, { ...request, hello: hello(id) }).catch(() => null);
         if (response?.hello.clusterId === own.clusterId) {
           this.#answered.set(response.hello.nodeId, address);
-          oldCopy.check(response.hello);
+          oldCopy.recordHello(response.hello);
         }
         if (response !== null && isCopyOf(own, response) && !isConnected(response.hello.nodeId)) {
           hasFoundCopy = true;

@@ -14,15 +14,15 @@ import { copiesIn, type ReportedCopy, mapIn } from "./copies/report.ts";
 import { isBetween, nextStamp, watermarkOf, stampOf } from "./copies/rewinds.ts";
 
 /**
- * Election timeouts for which a copy waits at least. Meanwhile, a leader that needs it steps down
- * and forgets what it has acknowledged, and all nodes that run get to answer.
+ * The minimum wait, in election timeouts. It lets a leader that depends on this node step down and
+ * forget this node's earlier acknowledgements, and gives all running nodes time to answer.
  */
 const waitTimeouts = 3;
 
 /** Asks the node that gave an answer for a promise. Resolves to its new answer, or to null. */
 export type AskPromise = (of: HelloResponse, stamp: number) => Promise<HelloResponse | null>;
 
-/** The answers of one round of questions. */
+/** The peers' answers to one round of hello requests. */
 interface Round {
   readonly own: Hello;
   readonly answers: readonly HelloResponse[];
@@ -58,11 +58,11 @@ export class OldCopyResolver {
     const copy = this.#copy;
     const isDouble = answers.some((answer) => isCopyOf(own, answer));
     // Peers describe their directories only to a node that has said that it waits.
-    if (!copy.isWaiting || own.isOldCopy !== true || copy.isReturning || this.#isBusy || isDouble) {
+    if (!copy.isWaiting || own.isOldCopy !== true || copy.isRejoining || this.#isBusy || isDouble) {
       return;
     }
-    if (copy.isProcessOld) {
-      // It would use the ids of requests again, and get the answers to other requests.
+    if (copy.isProcessRolledBack) {
+      // The process would reuse request ids, and could mistake old responses for new ones.
       await copy.saved;
       throw new MembershipRefusal(
         `the process of ${own.nodeId} has gone back to an earlier state, as after the rollback of a virtual machine: start it again`,
@@ -73,21 +73,24 @@ export class OldCopyResolver {
     const decision = copies.map(({ report }) => report.decision).find((it) => it?.stamp === newest);
     const round = { own, answers, copies, newest, decision: decision ?? null };
     this.#isBusy = true;
-    await (this.#follow(own, round.decision) ?? this.#rejoin(round)).finally(() => {
+    await (this.#applyDecision(own, round.decision) ?? this.#rejoin(round)).finally(() => {
       this.#isBusy = false;
     });
   }
 
   /** Returns null unless this node is a member of the decision, and has promised no later one. */
-  #follow({ nodeId, instanceId }: Hello, decision: CopyDecision | null): Promise<void> | null {
+  #applyDecision(
+    { nodeId, instanceId }: Hello,
+    decision: CopyDecision | null,
+  ): Promise<void> | null {
     const member = decision?.members.find(({ id }) => id === nodeId);
     if (decision === null || member === undefined || decision.stamp !== this.#copy.promised?.last) {
       return null;
     }
     this.#obstacle = "";
-    const passes = watermarkOf(decision.stamp, instanceId);
+    const missed = watermarkOf(decision.stamp, instanceId);
     const givenUp = member.emptied;
-    return this.#copy.takePart({ restorable: [], givenUp, passes, decision, map: null });
+    return this.#copy.rejoin({ restorable: [], givenUp, missed, decision, map: null });
   }
 
   async #rejoin(round: Round): Promise<void> {
@@ -107,7 +110,10 @@ export class OldCopyResolver {
     const hasNoOpenPromise = (copy.promised?.last ?? 0) <= newest;
     const isBlocked = !hasNoOpenPromise || needed.length + unique.length > 0;
     const isEmpty = [...replicas.multiRaft.replicas()].every(({ raft }) => raft.isQuarantined);
-    if (this.#isEarly() && (isBlocked || (!isEmpty && (copy.missed !== null || !trustsOwnMap)))) {
+    if (
+      this.#isWithinMinimumWait() &&
+      (isBlocked || (!isEmpty && (copy.missed !== null || !trustsOwnMap)))
+    ) {
       return;
     }
     if (isBlocked && !copy.mayDecide) {
@@ -116,7 +122,7 @@ export class OldCopyResolver {
     }
     if (isBlocked) {
       const lacking = await this.#decide(round);
-      // Nodes of release 0.5.0 take no part in a decision. Beside them, needed replicas just stay.
+      // Release 0.5.0 cannot take part in a decision. With such peers, keep the needed replicas.
       const hasOlder = round.answers.some((answer) => answer.copy === undefined);
       if (lacking.length === 0 || !hasOlder || isLate || copy.promised !== null) {
         this.#logObstacle(lacking.length === 0 ? "" : lackingText(lacking));
@@ -129,12 +135,12 @@ export class OldCopyResolver {
       throw refusal;
     }
     this.#obstacle = "";
-    await copy.takePart({ restorable, givenUp, passes: copy.missed, decision, map });
+    await copy.rejoin({ restorable, givenUp, missed: copy.missed, decision, map });
   }
 
   /**
-   * Returns whether a replica has gone on after a decision, beside other copies that had missed it.
-   * The operator has not given these writes up. Their revisions were raised to the clock.
+   * Returns whether a replica accepted writes after a decision, with other nodes that had missed
+   * it. The operator has not given those up. Their revisions follow the clock, which dates them.
    */
   #hasWrittenSince(shard: ShardId, stamp: number): boolean {
     const { replicas, env } = this.#core;
@@ -142,7 +148,7 @@ export class OldCopyResolver {
     return isBetween(replicas.machine(shard)?.revision ?? ofNamespace, stamp, env.wallClock());
   }
 
-  #isEarly(): boolean {
+  #isWithinMinimumWait(): boolean {
     const { clock, config } = this.#core.env;
     return clock() - this.#copy.sinceMs < waitTimeouts * config.electionTicks * config.tickMs;
   }
@@ -154,7 +160,7 @@ export class OldCopyResolver {
   async #decide({ own, answers, copies }: Round): Promise<readonly ShardId[]> {
     const { env } = this.#core;
     const all = [this.#ownCopy(own), ...copies];
-    // No node is stopped for a decision that cannot be made.
+    // Plan without promises first, so that no node is frozen for a decision that cannot succeed.
     const draft = planDecision(all);
     const members = all.filter(({ id }) => draft.members.some((member) => member.id === id));
     const [first] = members.flatMap(({ id, report }) => (report.mayDecide ? id : [])).sort();
@@ -175,7 +181,7 @@ export class OldCopyResolver {
     const isOvertaken = stampOf(this.#copy.missed ?? {}) > stamp;
     const decision =
       plan.lacking.length > 0 || isOvertaken ? null : { stamp, members: plan.members };
-    const followed = this.#follow(own, decision);
+    const followed = this.#applyDecision(own, decision);
     if (followed !== null) {
       const nodes = plan.members.map(({ id }) => id);
       env.log.warn(

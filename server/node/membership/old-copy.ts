@@ -15,11 +15,11 @@ import { PeerWatermarks } from "./copies/peer-watermarks.ts";
 import { type DirectoryReport, reportOfReplica } from "./copies/report.ts";
 import { hasPassed, watermarkOf, stampOf, startsMax } from "./copies/rewinds.ts";
 
-/** Time for which a peer counts as an old copy after it has said so. It repeats that. */
-const rememberedMs = 5000;
-/** The issuer of a watch id has the hash of its instance in the low bits, and its stamp above. */
-const hashes = 2 ** 32;
-const stampsInIds = 2 ** 20;
+/** How long a peer counts as an old copy after its last hello that said so. */
+const oldPeerExpiryMs = 5000;
+/** A watch id packs two numbers: the instance id's hash in the low 32 bits, and the stamp above. */
+const hashRange = 2 ** 32;
+const stampRange = 2 ** 20;
 
 /** The parts of a node that manage its connections and replicas, beyond `NodeCore`. */
 export interface PeerWiring {
@@ -27,32 +27,40 @@ export interface PeerWiring {
   readonly reconciler: MapReconciler;
 }
 
-/** The changes that an old copy makes before it takes part in its cluster again. */
+/** The changes that an old copy makes to its replicas before it rejoins its cluster. */
 export interface RejoinPlan {
-  /** Replicas whose committed entries the other nodes have. */
+  /** Replicas that can be emptied safely, because other nodes have their committed entries. */
   readonly restorable: readonly ShardId[];
-  /** Replicas that an operator has given up. */
+  /** Replicas that are emptied although writes may be lost, which an operator has accepted. */
   readonly givenUp: readonly ShardId[];
-  /** The missed watermark. Afterwards, a peer that names it no longer makes this node wait. */
-  readonly passes: Watermark | null;
+  /** The watermark that this directory lacks. After the rejoin, it no longer proves a rollback. */
+  readonly missed: Watermark | null;
   readonly decision: CopyDecision | null;
   readonly map: ClusterMap | null;
 }
 
 /**
- * Knows whether this data directory may take part in its cluster. While it may not, the node
- * refuses all peers and serves no replica. `OldCopyResolver` decides when this wait ends.
- * copies/README.md has the reasons.
+ * An old copy is a data directory that was rolled back to an earlier state, for example by a
+ * snapshot of a VM. It may have forgotten votes and acknowledged entries, so it must not vote. This
+ * class detects that state. The node then waits: it refuses all peers and serves no replica, until
+ * `OldCopyResolver` lets it rejoin. copies/README.md explains why this is safe.
+ *
+ * - A watermark names a state of a directory: a start of the process, and its last durable write.
+ *   Each node remembers the latest watermark of each peer, and sends it back in the handshake. A
+ *   directory that never reached that watermark has been rolled back.
+ * - A decision selects the replicas with which the cluster continues if too many nodes were rolled
+ *   back. It can lose writes, so an operator must allow it with `--accept-old-copy`.
+ * - A stamp is the number of a decision. Later decisions have higher stamps.
  */
 export class OldCopy {
   /** Peer addresses that this node has learned during the wait. Its own map may lack them. */
   readonly peerAddresses = new Map<NodeId, string>();
-  /** The shards whose leaders have contradicted a node with `--accept-old-copy`. */
+  /** Shards whose leader lacks entries that are committed here. Only with `--accept-old-copy`. */
   readonly contradicted = new Set<ShardId>();
-  /** The time at which the wait has begun, or got a new reason. */
+  /** When the wait began, or was last restarted for a new reason. */
   sinceMs = 0;
-  /** Whether this process has gone back together with its directory. */
-  isProcessOld = false;
+  /** Whether the memory of this process was rolled back too, as by resuming a VM's snapshot. */
+  isProcessRolledBack = false;
   readonly #node: ClusterNodeOptions;
   readonly #core: NodeCore & PeerWiring;
   readonly #peers: PeerWatermarks;
@@ -60,10 +68,10 @@ export class OldCopy {
   #starts: StartHistory;
   #isStartSaved = false;
   #saving: Promise<void> = Promise.resolve();
-  /** Whether `--accept-old-copy` still counts. It does until the node takes part. */
-  #hasFlag: boolean;
-  #isReturning = false;
-  /** The time at which each peer has last said that it is an old copy. */
+  /** Whether `--accept-old-copy` is in effect. It expires when the node rejoins. */
+  #acceptsOldCopy: boolean;
+  #isRejoining = false;
+  /** When each peer last reported that it is an old copy. */
   readonly #oldPeers = new Map<NodeId, number>();
 
   constructor(core: NodeCore & PeerWiring, node: ClusterNodeOptions) {
@@ -77,41 +85,43 @@ export class OldCopy {
       starts?.instanceId === instanceId
         ? starts
         : { instanceId, rewinds: 0, list: [], missed: null };
-    this.#hasFlag = node.config.acceptOldCopy && clusterId !== null;
-    // Before the replicas are open, because a sole voter would elect itself at once.
+    this.#acceptsOldCopy = node.config.acceptOldCopy && clusterId !== null;
+    // Suspend Raft before the replicas open, because a sole voter would elect itself at once.
     core.replicas.multiRaft.hold(this.isWaiting);
-    core.signals.on("contradicted", (shard, leader) => this.#contradict(shard, leader));
+    core.signals.on("contradicted", (shard, leader) =>
+      this.#handleConflictingLeader(shard, leader),
+    );
   }
 
   /** Whether this node refuses all peers and serves no replica. */
   get isWaiting(): boolean {
-    return this.missed !== null || this.mayDecide || this.#isReturning;
+    return this.missed !== null || this.mayDecide || this.#isRejoining;
   }
 
-  /** Whether an operator has allowed a decision, on this node or on one that it has promised. */
+  /** Whether a decision is allowed: by this node's flag, or by a promise made to another node. */
   get mayDecide(): boolean {
-    return this.#hasFlag || this.promised !== null;
+    return this.#acceptsOldCopy || this.promised !== null;
   }
 
-  /** The latest watermark that a peer has named, and that this directory lacks. */
+  /** The latest watermark that a peer has reported and that this directory never reached. */
   get missed(): Watermark | null {
     return this.#starts.missed;
   }
 
-  /** The first and last stamp of the open decisions for which this node has promised to wait. */
+  /** The range of stamps of the pending decisions for which this node has called `promise`. */
   get promised(): NonNullable<StartHistory["promised"]> | null {
     const { promised = null } = this.#starts;
     return promised !== null && promised.last > this.stamp ? promised : null;
   }
 
-  /** The stamp of the latest decision that this directory has followed. */
+  /** The stamp of the latest decision that this directory has applied, or 0. */
   get stamp(): number {
     return stampOf(this.#starts);
   }
 
-  /** Whether this node is emptying replicas, or is about to start again. */
-  get isReturning(): boolean {
-    return this.#isReturning;
+  /** Whether `rejoin` is in progress, or has ended by asking for a restart of the node. */
+  get isRejoining(): boolean {
+    return this.#isRejoining;
   }
 
   /** Resolves when everything that this node has learned about its directory is durable. */
@@ -123,31 +133,31 @@ export class OldCopy {
   waits(id: NodeId): boolean {
     const { config, clock } = this.#node;
     const saidMs = this.#oldPeers.get(id) ?? -Infinity;
-    return id === config.nodeId ? this.isWaiting : clock() - saidMs < rememberedMs;
+    return id === config.nodeId ? this.isWaiting : clock() - saidMs < oldPeerExpiryMs;
   }
 
-  /** The present state of this directory, for the id of a watch's event. */
+  /** The current watermark of this directory, in the form that the ids of watch events carry. */
   get issuer(): IssuingDirectory {
     const { env, replicas } = this.#core;
-    const directory = this.#hash + hashes * (this.stamp % stampsInIds);
+    const directory = this.#hash + hashRange * (this.stamp % stampRange);
     return [directory, env.incarnation, replicas.store.durableTurn];
   }
 
-  /** Returns whether an id may come from a state that has been undone by an old copy. */
+  /** Returns whether a watch id may have been issued in a state that a rollback has undone. */
   isUndone([directory, incarnation, turn]: IssuingDirectory): boolean {
-    if (Math.floor(directory / hashes) !== this.stamp % stampsInIds) {
+    if (Math.floor(directory / hashRange) !== this.stamp % stampRange) {
       return true;
     }
-    // Without a decision, only its issuer can tell.
+    // The stamps match, so only the node that issued the id can detect a rollback.
     const { instanceId, rewinds } = this.#starts;
-    const isOwn = directory % hashes === this.#hash;
+    const isOwn = directory % hashRange === this.#hash;
     return isOwn && this.#lacks({ instanceId, rewinds, incarnation, turn });
   }
 
   /** Records this start. Must be called after the store has recovered. */
   async start(): Promise<void> {
     const { home, config, log, clock } = this.#node;
-    // The recovery of the store has written one turn.
+    // Record the turn that was found on disk. The store's recovery has since written one more.
     const start = [home.identity.incarnation, this.#core.replicas.store.durableTurn - 1] as const;
     await this.#save({ list: [...this.#starts.list, start].slice(-startsMax) });
     this.#isStartSaved = true;
@@ -157,9 +167,9 @@ export class OldCopy {
     }
   }
 
-  /** Returns the fields of this node's identity for a peer. */
+  /** Returns the fields of a hello with which a peer can detect a rollback of either node. */
   helloFor(peer: NodeId | undefined): Pick<Hello, "rewinds" | "seen" | "isOldCopy"> {
-    const seen = peer && this.#expectedOf(peer);
+    const seen = peer && this.#expectedWatermarkOf(peer);
     const { rewinds } = this.#starts;
     return {
       ...(rewinds > 0 && { rewinds }),
@@ -168,8 +178,8 @@ export class OldCopy {
     };
   }
 
-  /** A peer of release 0.5.0 learns of a decision only as a watermark that it lacks. */
-  #expectedOf(peer: NodeId): Watermark | undefined {
+  /** Release 0.5.0 knows no decisions, so a peer that missed one gets a watermark that it lacks. */
+  #expectedWatermarkOf(peer: NodeId): Watermark | undefined {
     const seen = this.#peers.of(peer);
     if (stampOf(seen ?? {}) >= this.stamp) {
       return seen;
@@ -181,20 +191,21 @@ export class OldCopy {
   /** Returns whether a peer has missed this directory's decision, and so must be ignored. */
   isLate(peer: Hello): boolean {
     // Releases up to 0.4.0 do not send their rewinds.
-    const tells = peer.rewinds !== undefined || peer.featureLevel >= featureLevels.cluster_tags;
-    return tells && stampOf(peer) < this.stamp;
+    const sendsRewinds =
+      peer.rewinds !== undefined || peer.featureLevel >= featureLevels.cluster_tags;
+    return sendsRewinds && stampOf(peer) < this.stamp;
   }
 
-  /** Checks what a peer has seen of this node. Returns why to refuse the peer, or null. */
+  /** Processes a peer's handshake. Returns the reason to refuse the peer, or null. */
   objectionTo(peer: Hello): string | null {
     const { nodeId } = this.#node.config;
     if (!this.#isStartSaved) {
       return `${nodeId} is still starting`;
     }
     if (!this.#peers.isDouble(peer)) {
-      this.check(peer);
-    } else if (this.#missedBy(peer) !== null) {
-      // It may belong to a clone of the cluster. It is believed only once the other is silent.
+      this.recordHello(peer);
+    } else if (this.#missedWatermark(peer) !== null) {
+      // The sender may belong to a clone of the cluster. Distrust it while its namesake answers.
       return `another process runs as ${peer.nodeId}, and this one has seen another ${nodeId}`;
     }
     const isOld = peer.isOldCopy === true || this.isLate(peer);
@@ -202,8 +213,8 @@ export class OldCopy {
     return old && `${old} has an old copy of its data directory: see the log of ${old}`;
   }
 
-  /** Checks what a peer has seen of this node, and which decision it has followed. */
-  check(hello: Hello): void {
+  /** Records a peer's hello, and begins the wait if it proves that this directory is old. */
+  recordHello(hello: Hello): void {
     const { nodeId: peer, peerAddress, isOldCopy } = hello;
     const { home, events, clock } = this.#node;
     if (isOldCopy === true) {
@@ -211,28 +222,29 @@ export class OldCopy {
     } else {
       this.#oldPeers.delete(peer);
     }
-    const missed = this.#missedBy(hello);
+    const missed = this.#missedWatermark(hello);
     const before = this.missed;
     if (missed !== null || this.isWaiting) {
       this.peerAddresses.set(peer, peerAddress);
     }
-    if (missed === null || this.#isReturning) {
+    if (missed === null || this.#isRejoining) {
       return;
     }
     const isLate = stampOf(missed) > this.stamp;
-    this.isProcessOld ||=
+    // A rollback of the disk alone would have been detected at the first contact with this peer.
+    this.isProcessRolledBack ||=
       !isLate && (this.#peers.hasMet(peer) || missed.incarnation === home.identity.incarnation);
     if (before === null || missed.rewinds > before.rewinds) {
       this.#starts = { ...this.#starts, missed };
       this.#save({}).catch((error: Error) => events.onFatal(error));
     }
     if (before === null) {
-      this.#announce(peer, isLate);
-      this.#wait();
+      this.#reportOldCopy(peer, isLate);
+      this.#beginWait();
     }
   }
 
-  #announce(peer: NodeId, isLate: boolean): void {
+  #reportOldCopy(peer: NodeId, isLate: boolean): void {
     const { config, log, events } = this.#node;
     const { nodeId } = config;
     const isEmpty = [...this.#core.replicas.multiRaft.replicas()].every(
@@ -248,7 +260,7 @@ export class OldCopy {
   }
 
   /** Returns the latest watermark that a peer knows and this directory lacks, or null. */
-  #missedBy(peer: Hello): Watermark | null {
+  #missedWatermark(peer: Hello): Watermark | null {
     const { seen } = peer;
     if (seen !== undefined && stampOf(seen) >= stampOf(peer) && this.#lacks(seen)) {
       return seen;
@@ -260,16 +272,16 @@ export class OldCopy {
     return !hasPassed(this.#starts, this.#core.replicas.store.durableTurn, seen);
   }
 
-  #wait(): void {
+  #beginWait(): void {
     const { clock, schedule } = this.#node;
     this.sinceMs = clock();
     this.#core.replicas.multiRaft.hold(true);
-    // The transport may be in the middle of a handshake.
+    // Drop the connections later, because the transport may be in the middle of a handshake.
     schedule(() => this.#core.addresses.reconnect());
   }
 
   /** Handles a leader that lacks entries which the replica on this node has committed. */
-  #contradict(shard: ShardId, leader: NodeId): void {
+  #handleConflictingLeader(shard: ShardId, leader: NodeId): void {
     const { config, log, events } = this.#node;
     if (!config.acceptOldCopy) {
       events.onFatal(new MembershipRefusal(conflictText(config.nodeId, shard, leader)));
@@ -277,35 +289,36 @@ export class OldCopy {
       const found = contradictionText(config.nodeId, shard, leader);
       log.warn({ shard, leader }, `${found}. Giving these writes up, because of --accept-old-copy`);
       this.contradicted.add(shard);
-      this.#hasFlag = true;
-      this.#wait();
+      this.#acceptsOldCopy = true;
+      this.#beginWait();
     }
   }
 
   /**
-   * Promises to leave all replicas unchanged until a decision with this stamp or a later one is
-   * made, also across restarts. Resolves to false if this node has heard of such a stamp before.
+   * The first phase of a decision, like a promise in Paxos: durably freezes all replicas until a
+   * decision with this stamp or a later one. Resolves to false if it knows a stamp at least as
+   * high.
    */
   async promise(stamp: number): Promise<boolean> {
-    if (stamp <= this.#highest || this.#isReturning || this.isProcessOld) {
+    if (stamp <= this.#highestStamp || this.#isRejoining || this.isProcessRolledBack) {
       return false;
     }
     const promised = { first: this.promised?.first ?? stamp, last: stamp };
     this.#starts = { ...this.#starts, promised };
-    this.#wait();
+    this.#beginWait();
     await this.#save({});
     return true;
   }
 
-  get #highest(): number {
+  get #highestStamp(): number {
     return Math.max(this.stamp, stampOf(this.missed ?? {}), this.promised?.last ?? 0);
   }
 
-  /** Describes this directory. */
+  /** Returns the state of this directory's replicas, for a node that plans a rejoin or decision. */
   report(hasPromised: boolean): DirectoryReport {
     return {
       mayDecide: this.mayDecide,
-      highest: this.#highest,
+      highest: this.#highestStamp,
       stillSince: this.promised?.first ?? 0,
       hasPromised,
       decision: this.#starts.decision ?? null,
@@ -313,16 +326,16 @@ export class OldCopy {
     };
   }
 
-  /** Empties replicas, and ends the wait. After a crash in between, the node waits again. */
-  async takePart({ restorable, givenUp, passes, decision, map }: RejoinPlan): Promise<void> {
+  /** Empties the plan's replicas, and ends the wait. After a crash midway, the node waits again. */
+  async rejoin({ restorable, givenUp, missed, decision, map }: RejoinPlan): Promise<void> {
     const { multiRaft } = this.#core.replicas;
-    this.#isReturning = true;
+    this.#isRejoining = true;
     restorable.forEach((shard) => multiRaft.hosted.quarantine(shard));
     givenUp.forEach((shard) => multiRaft.hosted.forget(shard));
     await multiRaft.hosted.created();
-    if (passes !== null) {
-      const rewinds = passes.rewinds + 1;
-      const isNewDecision = stampOf(passes) > this.stamp;
+    if (missed !== null) {
+      const rewinds = missed.rewinds + 1;
+      const isNewDecision = stampOf(missed) > this.stamp;
       await this.#save({ rewinds, missed: null, promised: null, ...(decision && { decision }) });
       this.#node.log.warn({ restored: restorable, givenUp }, "the old copy takes part again");
       if (isNewDecision) {
@@ -330,12 +343,12 @@ export class OldCopy {
       }
     }
     if (givenUp.length > 0) {
-      // Its map, its leaders and its watches may belong to the history that was given up.
+      // Restart, because the map, leaders and watches in memory may be of the discarded history.
       this.#node.events.onOutdated();
       return;
     }
-    this.#hasFlag = false;
-    this.#isReturning = false;
+    this.#acceptsOldCopy = false;
+    this.#isRejoining = false;
     this.contradicted.clear();
     this.peerAddresses.clear();
     multiRaft.hold(this.isWaiting);
@@ -345,7 +358,7 @@ export class OldCopy {
     this.#core.addresses.reconnect();
   }
 
-  /** Writes the starts with these changes. They take effect when they are durable. */
+  /** Saves changes to the start history, in call order. They take effect once they are durable. */
   #save(changes: Partial<StartHistory>): Promise<void> {
     this.#saving = this.#saving.then(async () => {
       await this.#node.home.watermarks.saveStarts({ ...this.#starts, ...changes });

@@ -226,7 +226,7 @@ export class PromotionChecker {
       }
       return;
     }
-    const signs = await this.#options.store.lastSigns(work);
+    const signs = await this.#options.store.readLastSigns(work);
     const branch = branchIn(meta.backups);
     const stored = signs.findLast((it) => it.branch === branch) ?? signs.at(-1);
     const nowMs = Math.floor(env.wallClock());

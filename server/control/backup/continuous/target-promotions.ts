@@ -17,10 +17,14 @@ import {
 import type { Target } from "../../../../storage/backup/targets/target.ts";
 import type { Work } from "../schedule/store.ts";
 
-/** A record in the target; see `readPromotion`. */
+/** A promotion record. `isProven` is false if this cluster's backup key has not signed it. */
 export type FoundPromotion = PromotionRecord & { readonly isProven: boolean };
 
-/** The records of promotions in the target of one cluster. */
+/**
+ * Reads and writes promotion records in the backup target (a directory or bucket). When a standby
+ * is promoted, it leaves such a record for its source cluster. A source that was unreachable finds
+ * the record when it returns, and closes itself, so that the two do not both accept writes.
+ */
 export class TargetPromotions {
   readonly #target: Target;
   readonly #key: BackupKey | null;
@@ -32,7 +36,9 @@ export class TargetPromotions {
     this.#clusterId = clusterId;
   }
 
-  /** Resolves to the record about this cluster, or to null. Rejects if the target is away. */
+  /**
+   * Resolves to the cluster's record, or null if it is absent or unusable. Rejects in an outage.
+   */
   async read(
     { signal }: Work,
     onUnusable: (problem: BackupError) => void,
@@ -44,7 +50,8 @@ export class TargetPromotions {
       if (!(error instanceof BackupError) || (error.code === "target" && !isRefusedFile(error))) {
         throw error;
       }
-      // Only a list tells a refused file from a target that refuses everything.
+      // Access may be denied to this file or to the whole target. In the latter case, `list`
+      // throws.
       const listing = await this.#target.list(signal);
       if (listing?.files.includes(promotionFile(clusterId)) === true) {
         onUnusable(error);
@@ -53,8 +60,8 @@ export class TargetPromotions {
     }
   }
 
-  /** Resolves to the last sign of life in each chain of this cluster, or to none if refused. */
-  async lastSigns({ signal }: Work): Promise<readonly BranchSignOfLife[]> {
+  /** Resolves to this cluster's last heartbeat in each backup chain. Empty if access is denied. */
+  async readLastSigns({ signal }: Work): Promise<readonly BranchSignOfLife[]> {
     const options = { keys: this.#key ? [this.#key] : [], signal };
     const signs = await readLastSigns(this.#target, this.#clusterId, options).catch(
       refusedFileOrThrow,
@@ -63,14 +70,14 @@ export class TargetPromotions {
   }
 
   /**
-   * Stores the record of this cluster's promotion, unless the target has it or that of a later
-   * state. Resolves to false if the target has no chain of the source.
+   * Stores the record of this cluster's own promotion, unless the target already has it, or has one
+   * for a later state of the source. Resolves to false if the target has no chain of the source.
    */
   async storeUnlessKnown(facts: PromotionFacts, work: Work): Promise<boolean> {
     const found = await this.read(work, () => {}, sourceIn(facts.chain).cluster);
     const isLater =
       found !== null && (found.revision - facts.revision || found.state.at_ms - facts.pointMs) > 0;
-    // A switchover that is run again opens the standby in another run.
+    // A repeated switchover (`closing > 0`) has a new id, but the same successor and revision.
     const isSame = found?.successor_id === facts.successor_id && found.revision === facts.revision;
     if (isLater || found?.id === facts.id || (isSame && found.closing > 0)) {
       return true;

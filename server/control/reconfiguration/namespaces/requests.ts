@@ -199,7 +199,7 @@ export class NamespaceRequests implements NamespaceOperations {
     let failure = new ServiceError("overloaded", "the cluster keeps changing: try again");
     for (;;) {
       if (once !== undefined && (await once.recall()) !== null) {
-        writes.note();
+        writes.markWritten();
         return this.#options.catchUp();
       }
       const map = this.#map();
@@ -230,7 +230,9 @@ export class NamespaceRequests implements NamespaceOperations {
     once?: KeyedChange,
   ): Promise<MetaOutcome | ServiceError> {
     try {
-      return await writes.ofProposal(once?.propose(command, "") ?? this.#options.propose(command));
+      return await writes.trackProposal(
+        once?.propose(command, "") ?? this.#options.propose(command),
+      );
     } catch (error) {
       if (error instanceof ServiceError) {
         return error;

@@ -11,7 +11,7 @@ import type { NodeCore } from "../../../routing/node-core.ts";
 /** Number of peers above which the watermarks of removed nodes are forgotten. */
 const seenMax = 256;
 
-/** Records the latest watermark of each peer, so that this node can tell a peer that is old. */
+/** Records the latest watermark of each peer, with which the peer can detect its own rollback. */
 export class PeerWatermarks {
   readonly #core: NodeCore;
   readonly #watermarks: Watermarks;
@@ -23,7 +23,7 @@ export class PeerWatermarks {
     this.#watermarks = watermarks;
     core.signals
       .on("connected", (peer, start) => this.#starts.set(peer, start))
-      .on("heard", (peer, turn) => this.#note(peer, turn))
+      .on("heard", (peer, turn) => this.#recordTurn(peer, turn))
       .on("map", (map) => this.#forgetOthers(map));
   }
 
@@ -37,13 +37,13 @@ export class PeerWatermarks {
     return this.#starts.has(peer);
   }
 
-  /** Returns whether another process than the sender answers under its node id. */
+  /** Returns whether a different process is already connected under the sender's node id. */
   isDouble({ nodeId, incarnation }: Hello): boolean {
     const isReachable = this.#core.replicas.multiRaft.peers.isReachable(nodeId);
     return isReachable && this.#starts.get(nodeId)?.incarnation !== incarnation;
   }
 
-  #note(peer: NodeId, turn: number | undefined): void {
+  #recordTurn(peer: NodeId, turn: number | undefined): void {
     const start = this.#starts.get(peer);
     const seen = this.#watermarks.seen.get(peer);
     if (start === undefined || turn === undefined) {
