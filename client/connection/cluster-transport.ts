@@ -7,6 +7,7 @@ import {
   type Hash,
   type HttpAnswer,
   type HttpRequest,
+  type RequestHead,
   type Transport,
   type UploadBody,
 } from "./transport/transport.ts";
@@ -38,11 +39,7 @@ export class ClusterTransport implements Transport {
     return this.#recordClosed(request.url, await this.#inner.send(sent, signal));
   }
 
-  async upload(
-    request: Pick<HttpRequest, "url" | "headers">,
-    body: UploadBody,
-    signal: AbortSignal,
-  ): Promise<HttpAnswer> {
+  async upload(request: RequestHead, body: UploadBody, signal: AbortSignal): Promise<HttpAnswer> {
     const answer = await this.#toIntendedCluster(request, (named) =>
       this.#inner.upload(named, body, signal),
     );
@@ -65,7 +62,7 @@ export class ClusterTransport implements Transport {
    * Sends a request so that only the intended cluster can serve it. The node of another cluster
    * counts like a closed port, and the call tries the next address.
    */
-  #toIntendedCluster<Request extends Pick<HttpRequest, "url" | "headers">>(
+  #toIntendedCluster<Request extends RequestHead>(
     request: Request,
     send: (request: Request) => Promise<HttpAnswer>,
   ): Promise<HttpAnswer> {

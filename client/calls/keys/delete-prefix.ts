@@ -7,7 +7,7 @@ import {
 import { limit, now } from "../../base/time.ts";
 import type { Entry } from "../../base/values.ts";
 import { retryOnceIfRateLimited } from "../../connection/backoff.ts";
-import type { Caller } from "../../connection/caller.ts";
+import { signalsOf, type Caller } from "../../connection/caller.ts";
 import { isWorthRepeating } from "../../connection/failed-attempt.ts";
 import * as wire from "../../connection/http/wire.ts";
 import type { DeletePrefixOptions, KeyOptions } from "../shared/options.ts";
@@ -43,7 +43,7 @@ async function deleteOnce(
   options: DeletePrefixOptions,
 ): Promise<number> {
   const headers = wire.fenceHeaders(options.fence);
-  const signals = [caller.closing, ...(options.signal ? [options.signal] : [])];
+  const signals = signalsOf(caller, options);
   let count = 0;
   let cursor: string | undefined;
   try {
@@ -223,7 +223,7 @@ interface RemainingKey {
 }
 
 /** Throws an unknown outcome before any other error, which would say that the count is exact. */
-function throwWorst(errors: readonly unknown[]): void {
+export function throwWorst(errors: readonly unknown[]): void {
   if (errors.length > 0) {
     throw errors.find((error) => error instanceof OutcomeUnknownError) ?? errors[0];
   }

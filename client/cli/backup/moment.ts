@@ -1,12 +1,7 @@
+import { milliseconds, type Duration } from "../../base/time.ts";
 import { UsageError } from "../base/input.ts";
 import { localZone } from "./zone.ts";
 
-const unitsMs: Readonly<Record<string, number>> = {
-  s: 1000,
-  m: 60_000,
-  h: 3_600_000,
-  d: 86_400_000,
-};
 const dayMs = 86_400_000;
 const agoPattern = /^((?:\d{1,9} ?[smhd] ?)+) ?ago$/i;
 const timePattern =
@@ -28,11 +23,8 @@ export function parseMoment(
 ): number {
   const ago = agoPattern.exec(text.trim())?.[1]?.toLowerCase();
   if (ago !== undefined && which === "last") {
-    const parts = [...ago.matchAll(/(\d+) ?(\w)/g)];
-    const ms = parts.reduce(
-      (sum, [, count, unit = ""]) => sum + Number(count) * (unitsMs[unit] ?? 0),
-      0,
-    );
+    const parts = ago.replaceAll(" ", "").match(/\d+\w/g) ?? [];
+    const ms = parts.reduce((sum, part) => sum + milliseconds(part as Duration), 0);
     return Math.max(0, nowMs - ms);
   }
   const [, date, hour, minute, second = "00", part = "", zone] =

@@ -42,7 +42,7 @@ import {
 } from "../base/output.ts";
 import { startProgress } from "../base/progress.ts";
 import { entryOf } from "../formats/backup-entries.ts";
-import { keyOf, asExit } from "./arguments.ts";
+import { keysOf, asExit } from "./arguments.ts";
 import { parseMoment } from "./moment.ts";
 
 /**
@@ -72,8 +72,7 @@ export async function history(input: Input): Promise<void> {
   }
   const sinceMs = since === undefined ? 0 : parseMoment(since, "--since");
   const key = Buffer.from(keyArgument(input, input.argument(0)));
-  const backupKey = await keyOf(input);
-  const query = { key, namespace: input.text("namespace"), keys: backupKey ? [backupKey] : [] };
+  const query = { key, namespace: input.text("namespace"), keys: await keysOf(input) };
   const cluster = input.text("cluster");
   const archive = await scanArchive(await openTarget(from, note), { keys: query.keys, cluster });
   if (archive.chains.length === 0) {

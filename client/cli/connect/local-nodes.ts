@@ -9,6 +9,7 @@ import {
   TlsError,
   type HttpAnswer,
   type HttpRequest,
+  type RequestHead,
   type UploadBody,
 } from "../../connection/transport/transport.ts";
 
@@ -16,8 +17,6 @@ const probeMs = 300;
 
 /** The ports of the nodes that `flotilla dev` and docker-compose.yml start. */
 export const devPorts: readonly number[] = [8081, 8082, 8083];
-
-type RequestHead = Pick<HttpRequest, "url" | "headers">;
 
 /** A transport that repeats the search for a local node after each refused connection. */
 export class LocalTransport extends NodeTransport {

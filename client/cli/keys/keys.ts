@@ -3,7 +3,7 @@ import { counted } from "../../../cluster/plural.ts";
 import type { FlotillaClient } from "../../api/flotilla.ts";
 import { OutcomeUnknownError } from "../../base/errors.ts";
 import type { Entry, Key } from "../../base/values.ts";
-import { deletePrefix } from "../../calls/keys/delete-prefix.ts";
+import { deletePrefix, throwWorst } from "../../calls/keys/delete-prefix.ts";
 import { listEntries } from "../../calls/keys/list.ts";
 import type { Caller } from "../../connection/caller.ts";
 import { Exit, exitCodes } from "../base/failure.ts";
@@ -152,9 +152,7 @@ async function deleteKeys(
     }
     onDeleted(count);
   }
-  if (errors.length > 0) {
-    throw errors.find((error) => error instanceof OutcomeUnknownError) ?? errors[0];
-  }
+  throwWorst(errors);
 }
 
 async function* existing(client: FlotillaClient, keys: readonly Key[]): AsyncGenerator<Entry> {

@@ -1,7 +1,14 @@
 import { limit, now } from "../../base/time.ts";
 import { paths } from "../http/wire.ts";
 import { Sha256 } from "./sha256.ts";
-import type { Hash, HttpAnswer, HttpRequest, Transport, UploadBody } from "./transport.ts";
+import type {
+  Hash,
+  HttpAnswer,
+  HttpRequest,
+  RequestHead,
+  Transport,
+  UploadBody,
+} from "./transport.ts";
 import { hasXhr, uploadWithXhr } from "./xhr.ts";
 
 /** Time in which an idle connection must show that it works. */
@@ -36,11 +43,7 @@ export class FetchTransport implements Transport {
     }
   }
 
-  async upload(
-    request: Pick<HttpRequest, "url" | "headers">,
-    body: UploadBody,
-    signal: AbortSignal,
-  ): Promise<HttpAnswer> {
+  async upload(request: RequestHead, body: UploadBody, signal: AbortSignal): Promise<HttpAnswer> {
     if (hasXhr()) {
       return uploadWithXhr(request, body, signal);
     }

@@ -17,6 +17,7 @@ import {
   type Hash,
   type HttpAnswer,
   type HttpRequest,
+  type RequestHead,
   type TlsOptions,
   type Transport,
   type UploadBody,
@@ -77,7 +78,7 @@ export class NodeTransport implements Transport {
 
   /** Sends the body only after the node has accepted the headers, so a refusal costs nothing. */
   async upload(
-    { url, headers: own }: Pick<HttpRequest, "url" | "headers">,
+    { url, headers: own }: RequestHead,
     body: UploadBody,
     signal: AbortSignal,
   ): Promise<HttpAnswer> {

@@ -13,6 +13,9 @@ export interface HttpRequest {
   readonly onConnecting?: (isConnecting: boolean) => void;
 }
 
+/** The address and the headers of a request. */
+export type RequestHead = Pick<HttpRequest, "url" | "headers">;
+
 /** The beginning of an HTTP answer. The body is read with exactly one of three methods. */
 export interface HttpAnswer {
   readonly status: number;
@@ -69,11 +72,7 @@ export interface Transport {
    */
   send(request: HttpRequest, signal: AbortSignal): Promise<HttpAnswer>;
   /** Like `send`, for a PUT whose body is read as fast as the node takes it. */
-  upload(
-    request: Pick<HttpRequest, "url" | "headers">,
-    body: UploadBody,
-    signal: AbortSignal,
-  ): Promise<HttpAnswer>;
+  upload(request: RequestHead, body: UploadBody, signal: AbortSignal): Promise<HttpAnswer>;
   /** Begins a SHA-256, with the fastest code that the runtime has. */
   sha256(): Hash;
   /**

@@ -3,7 +3,7 @@
  * body becomes a Blob, which the browser can keep on its disk, and `XMLHttpRequest` sends it.
  */
 import { unlessAborted } from "../../base/time.ts";
-import { answerWithBody, type HttpAnswer, type HttpRequest, type UploadBody } from "./transport.ts";
+import { answerWithBody, type HttpAnswer, type RequestHead, type UploadBody } from "./transport.ts";
 
 /** The members of `XMLHttpRequest` in use. The client compiles without the types of browsers. */
 interface Xhr extends EventTarget {
@@ -25,7 +25,7 @@ export function hasXhr(): boolean {
 
 /** Implements `Transport.upload`. */
 export async function uploadWithXhr(
-  { url, headers }: Pick<HttpRequest, "url" | "headers">,
+  { url, headers }: RequestHead,
   body: UploadBody,
   signal: AbortSignal,
 ): Promise<HttpAnswer> {
