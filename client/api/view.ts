@@ -229,7 +229,7 @@ export class PrefixView {
   }
 
   async lock(name: string, options: LockOptions = {}): Promise<Lock> {
-    return this.#scope.lock(await this.#client.lock(this.#nonEmptyName(name), options));
+    return this.#scope.lock(await this.#client.lock(this.#nonEmpty(name), options));
   }
 
   async elect(
@@ -237,13 +237,13 @@ export class PrefixView {
     options: ElectOptions,
     lead: (leadership: Lock) => Promise<void>,
   ): Promise<void> {
-    return this.#client.elect(this.#nonEmptyName(name), options, (lock) =>
+    return this.#client.elect(this.#nonEmpty(name), options, (lock) =>
       lead(this.#scope.lock(lock)),
     );
   }
 
   async holder(name: string, options: CallOptions = {}): Promise<LockHolder | null> {
-    return this.#client.holder(this.#nonEmptyName(name), options);
+    return this.#client.holder(this.#nonEmpty(name), options);
   }
 
   async enqueue(
@@ -252,13 +252,13 @@ export class PrefixView {
     given: calls.PutOptions = {},
   ): Promise<string> {
     const options = this.#options("enqueue", given);
-    const key = await this.#client.enqueue(this.#nonEmptyName(prefix), value, options);
+    const key = await this.#client.enqueue(this.#nonEmpty(prefix), value, options);
     return key.slice(this.#scope.prefix.length);
   }
 
   async take(prefix: string, given: TakeOptions = {}): Promise<Job> {
     const options = this.#takeOptions("take", given);
-    return this.#scope.lock(await this.#client.take(this.#nonEmptyName(prefix), options));
+    return this.#scope.lock(await this.#client.take(this.#nonEmpty(prefix), options));
   }
 
   async work(
@@ -267,19 +267,17 @@ export class PrefixView {
     run: (job: Job) => Promise<void>,
   ): Promise<void> {
     checkRun(run);
-    return this.#client.work(
-      this.#nonEmptyName(prefix),
-      this.#takeOptions("work", options),
-      (job) => run(this.#scope.lock(job)),
+    return this.#client.work(this.#nonEmpty(prefix), this.#takeOptions("work", options), (job) =>
+      run(this.#scope.lock(job)),
     );
   }
 
   async queue(prefix: string, options: CallOptions = {}): Promise<QueueCounts> {
-    return this.#client.queue(this.#nonEmptyName(prefix), options);
+    return this.#client.queue(this.#nonEmpty(prefix), options);
   }
 
   async *jobs(prefix: string, options: CallOptions = {}): AsyncGenerator<JobInfo> {
-    for await (const job of this.#client.jobs(this.#nonEmptyName(prefix), options)) {
+    for await (const job of this.#client.jobs(this.#nonEmpty(prefix), options)) {
       const keyBytes = this.#scope.shortKey(job.keyBytes);
       yield { ...job, key: decodeUtf8(keyBytes), keyBytes };
     }
@@ -288,9 +286,9 @@ export class PrefixView {
   async requeue(from: string, to: string, given: RequeueOptions = {}): Promise<number> {
     const options = { ...checkOptions("requeue", given) };
     if (options.key !== undefined) {
-      options.key = this.#nonEmptyName(options.key);
+      options.key = this.#nonEmpty(options.key);
     }
-    return this.#client.requeue(this.#nonEmptyName(from), this.#nonEmptyName(to), options);
+    return this.#client.requeue(this.#nonEmpty(from), this.#nonEmpty(to), options);
   }
 
   async announce(key: string, value: Value, ttl?: Duration): Promise<Announcement> {
@@ -302,15 +300,15 @@ export class PrefixView {
     ttl: Duration,
     store: (ttl: GroupTtl) => Promise<void>,
   ): Promise<Announcement> {
-    return this.#client.announceAll(this.#nonEmptyName(name), ttl, () => store(`group:${name}`));
+    return this.#client.announceAll(this.#nonEmpty(name), ttl, () => store(`group:${name}`));
   }
 
   #prefixed(name: string): string {
     return this.#scope.prefix + checkName("a name or a prefix", name);
   }
 
-  /** Checks before adding the prefix, which hides an empty name. That queue would span the view. */
-  #nonEmptyName(name: string): string {
+  /** Prefixes a name, but rejects an empty one, which as a queue would span the whole view. */
+  #nonEmpty(name: string): string {
     if (name === "") {
       throw new TypeError("the name of a queue, a lock or a TTL group must not be empty");
     }
@@ -324,7 +322,7 @@ export class PrefixView {
   #takeOptions<Given extends TakeOptions>(method: "take" | "work", given: Given): Given {
     const options = checkOptions(method, given);
     const { failed } = options;
-    return failed === undefined ? options : { ...options, failed: this.#nonEmptyName(failed) };
+    return failed === undefined ? options : { ...options, failed: this.#nonEmpty(failed) };
   }
 
   /** Prefixes the keys of a watch or a mirror. Without any, it covers all keys of the view. */

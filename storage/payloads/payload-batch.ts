@@ -27,10 +27,7 @@ export interface BatchRules {
 
 const noParts: readonly RecordPart[] = [];
 
-/**
- * A batch that holds back large records until it is written. So a batch that is never written
- * leaves nothing in the payload files.
- */
+/** Buffers large records until `write`, so an abandoned batch leaves nothing in payload files. */
 export class PayloadBatch implements DatabaseBatch {
   readonly #inner: DatabaseBatch;
   readonly #rules: BatchRules;

@@ -40,7 +40,7 @@ export interface PayloadDamage {
   readonly isOfReferences: boolean;
 }
 
-/** Number of damaged rows of one file up to which each is a range of its own. */
+/** Maximum number of ranges for the damaged rows of a file. More rows must share ranges. */
 const rangesMax = 1024;
 
 /** Returns ranges that have all these keys. No range spans two tables. */
@@ -66,7 +66,7 @@ export class PayloadStore {
   readonly #table: FileTable;
   readonly #collector: PayloadCollector;
   readonly #limits: PayloadLimits;
-  /** The prefixes of the states that are given up. */
+  /** Key prefixes of damaged replicas that are being replaced, and that `verify` skips. */
   readonly #givenUp = new Set<string>();
   /** Resolves when all rounds so far have ended. Never rejects. */
   #rounds: Promise<unknown> = Promise.resolve();
@@ -136,7 +136,7 @@ export class PayloadStore {
    */
   async verify(file: number): Promise<PayloadDamage | null> {
     const name = this.nameOf(file);
-    // The damage that a reader has met may be in a row, which the quick check does not read.
+    // Check a suspect file in full: the damage may be in a row, which the quick check skips.
     const isSuspect = this.#table.suspects.delete(file);
     let why = `${name} is damaged or missing: values in it do not match their checksums`;
     const live = new Map<string, number>();

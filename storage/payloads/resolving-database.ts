@@ -10,14 +10,14 @@ import type { FileTable } from "./file-table.ts";
 import type { FileRead } from "./payload-files.ts";
 import { decodeStub, expandStub, type Stub, tailOf } from "./stub.ts";
 
-/** Size from which an iterator reads a payload on another thread. */
+/** An iterator reads payloads of at least this size on the thread pool. */
 const threadBytesMin = 16 * 1024;
 
 type ReadAll = (reads: readonly FileRead[]) => Promise<void>;
 
 /**
- * A Database whose readers get whole records, although some are stored as stubs. Its iterators
- * keep the files that they may need. Subclasses decide how records are written.
+ * A Database that resolves stubs (records with pointers into payload files), so that readers get
+ * whole records. Open iterators keep their files from being deleted. Subclasses do the writing.
  */
 export abstract class ResolvingDatabase implements Database {
   /** The database with the stubs. */
@@ -76,7 +76,7 @@ export abstract class ResolvingDatabase implements Database {
     readAhead?.blocked?.(performance.now() - startedMs);
   };
 
-  /** Reads small payloads at once while the disk is warm. A thread would cost ten times as much. */
+  /** Reads small, probably cached payloads synchronously. The thread pool costs ten times more. */
   async #read(reads: readonly FileRead[]): Promise<void> {
     const later: FileRead[] = [];
     for (const read of reads) {
@@ -119,8 +119,8 @@ export abstract class ResolvingDatabase implements Database {
 /** Maximum size of the payloads that one call reads ahead. */
 const aheadBytesMax = 16 * 1024 * 1024;
 const pieceBytes = 256 * 1024;
-/** Receives all reads. Only the system's cache needs the bytes. */
-const dropped = new Uint8Array(pieceBytes);
+/** A scratch buffer for read-ahead, whose only purpose is to fill the page cache. */
+const scratch = new Uint8Array(pieceBytes);
 
 /** Returns the `readAhead` of a database with stubs. It also reads the payloads of the keys. */
 function payloadsAhead(inner: Database, table: FileTable): Database["readAhead"] {
@@ -160,14 +160,14 @@ function readsOf(
     for (const { file, offset, length } of stub.pointers) {
       bytes += length;
       for (let done = 0; done < length; done += pieceBytes) {
-        reads.push({ file, offset: offset + done, target: dropped.subarray(0, length - done) });
+        reads.push({ file, offset: offset + done, target: scratch.subarray(0, length - done) });
       }
     }
   }
   return reads;
 }
 
-/** Size of the resolved records from which a step of an iterator takes no further pair. */
+/** One call of an iterator's `next` stops once its resolved records reach this size. */
 const stepBytesMax = 1024 * 1024;
 
 class ResolvingIterator implements DatabaseIterator {

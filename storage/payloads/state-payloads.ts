@@ -36,8 +36,8 @@ export interface CollectedRow extends LiveRow {
 }
 
 /**
- * The database of the state. A large row of a user key points to the bytes that the log has
- * written. If the log does not have them, they are appended.
+ * The state machine's database, with large values kept in payload files. Such a row is a "stub": it
+ * points to the bytes that the Raft log has already written, or else to a newly appended copy.
  */
 export class StatePayloads extends ResolvingDatabase {
   readonly appender: PayloadAppender;
@@ -95,7 +95,7 @@ export class StatePayloads extends ResolvingDatabase {
   override async clear(range: KeyRange): Promise<void> {
     if (this.table.infos.size > 0) {
       for await (const [key, value] of pairsOf(this.inner, range)) {
-        decodeStub(key, value)?.pointers.forEach((pointer) => this.#count(key, pointer, -1));
+        decodeStub(key, value)?.pointers.forEach((pointer) => this.#addLiveBytes(key, pointer, -1));
       }
     }
     await this.#latch.shared(() => this.inner.clear(range));
@@ -113,7 +113,7 @@ export class StatePayloads extends ResolvingDatabase {
     return size;
   }
 
-  /** Appends the payloads again. Changes those rows that still point to their old place. */
+  /** Copies payloads to the current file, and repoints the rows that were not changed meanwhile. */
   async move(rows: readonly CollectedRow[]): Promise<void> {
     const moves = rows.map((row) => ({ ...this.appender.add(row.bytes), row }));
     await this.table.pinning(moves, async () => {
@@ -125,14 +125,14 @@ export class StatePayloads extends ResolvingDatabase {
           const now = rowAt(this.inner, row.key, row.pointer);
           if (now !== null) {
             const pointers = [{ ...extent, at: now.pointer.at }];
-            // Only the rest of the first read has been verified.
+            // Checksum the bytes that the collector verified, not those that were just read again.
             const restCrc = this.#crcOf(row.stub.rest);
             batch.put(row.key, encodeStub(row.key, { pointers, rest: now.stub.rest, restCrc }));
             putReference(batch, row.key, extent, row.bytes);
             // If damage loses this batch, the old reference shows that the row needs a lost file.
             batch.del(referenceKey(row.key, row.pointer));
-            this.#count(row.key, row.pointer, -1);
-            this.#count(row.key, extent, 1);
+            this.#addLiveBytes(row.key, row.pointer, -1);
+            this.#addLiveBytes(row.key, extent, 1);
             if (this.#recent.has(crc32c(row.key))) {
               this.#remember(row.key, extent);
             }
@@ -200,7 +200,7 @@ export class StatePayloads extends ResolvingDatabase {
         placed.forEach(({ key }) => this.table.noteReplaced(this.#recent.get(crc32c(key))));
         replaced.forEach((key) => this.#release(key));
         for (const { key, ...extent } of placed) {
-          this.#count(key, extent, 1);
+          this.#addLiveBytes(key, extent, 1);
           this.#remember(key, extent);
         }
       });
@@ -223,7 +223,7 @@ export class StatePayloads extends ResolvingDatabase {
     this.#recent.delete(hash);
     this.#recent.set(hash, extent);
     if (this.#recent.size > recentRowsMax) {
-      // Many go at once, because each new iterator has to pass all deleted entries.
+      // Evict in bulk, because each new Map iterator has to skip all deleted entries.
       const oldest = [...this.#recent.keys()].slice(0, recentRowsMax / 4);
       oldest.forEach((each) => this.#recent.delete(each));
     }
@@ -234,11 +234,11 @@ export class StatePayloads extends ResolvingDatabase {
     const extent = this.#recent.get(hash);
     if (extent !== undefined) {
       this.#recent.delete(hash);
-      this.#count(key, extent, -1);
+      this.#addLiveBytes(key, extent, -1);
     }
   }
 
-  #count(key: Uint8Array, { file, length }: Extent, sign: 1 | -1): void {
+  #addLiveBytes(key: Uint8Array, { file, length }: Extent, sign: 1 | -1): void {
     const live = this.table.infos.get(file)?.live ?? null;
     if (live !== null) {
       countLive(live, key, sign * length);
@@ -248,7 +248,7 @@ export class StatePayloads extends ResolvingDatabase {
 
 const noParts: readonly RecordPart[] = [];
 
-/** Lets many ordinary writes run together, or one exclusive write alone. */
+/** A shared/exclusive lock: ordinary writes run concurrently, and the collector's run alone. */
 class WriteLatch {
   readonly #running = new Set<Promise<void>>();
   /** Resolves when the exclusive write has ended. Null if there is none. */

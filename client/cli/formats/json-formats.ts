@@ -35,7 +35,7 @@ export async function* readExport(
           `this part of a value does not follow a line with "large", or is surplus`,
         );
       } else {
-        await handleIncompleteValue(parts, context);
+        await dropIncomplete(parts, context);
         const isLarge = fields["large"] !== undefined && fields["value"] === undefined;
         parts = isLarge ? new LargeValueParts(fields, where, context.keepsLarge === true) : null;
         // The start marker shares a line with the first key, unless the export has no keys.
@@ -57,7 +57,7 @@ export async function* readExport(
         declaredCount = (declaredCount ?? 0) + Number(fields["export_count"]);
       }
     }
-    await handleIncompleteValue(parts, context);
+    await dropIncomplete(parts, context);
   } finally {
     await parts?.close();
   }
@@ -73,10 +73,7 @@ export async function* readExport(
 }
 
 /** Refuses a large value whose last parts are missing, or leaves it out with `--partial`. */
-async function handleIncompleteValue(
-  parts: LargeValueParts | null,
-  context: ReadContext,
-): Promise<void> {
+async function dropIncomplete(parts: LargeValueParts | null, context: ReadContext): Promise<void> {
   if (parts === null) {
     return;
   }

@@ -20,7 +20,7 @@ interface Holding {
   lease: Timer;
 }
 
-/** The time in which writes are held back. `ended` resolves after it. */
+/** A write pause, in which the shards are frozen at a consistent cut. `ended` resolves after it. */
 interface Pause {
   readonly holding: Holding;
   readonly end: () => void;
@@ -32,7 +32,7 @@ const holdingsMax = 4;
 
 const ok: BackupAnswer = { type: "ok" };
 
-/** Answers the coordinators of backups for the shards that this node leads. */
+/** Serves backup coordinators: pauses writes, snapshots the shards led here, and streams them. */
 export class ShardHolder {
   readonly #core: NodeCore;
   /** Returns whether the disk is so full that frozen states could make a write fail. */
@@ -43,7 +43,7 @@ export class ShardHolder {
   readonly #evicted = new Map<NodeId, string>();
   /** Pauses never overlap, so they cannot add up to a longer one. */
   #pause: Pause | null = null;
-  #closed: Promise<unknown> = Promise.resolve();
+  #closing: Promise<unknown> = Promise.resolve();
   #isStopped = false;
 
   constructor(core: NodeCore, isDiskExhausted: () => boolean) {
@@ -80,7 +80,7 @@ export class ShardHolder {
       return ok;
     }
     holding.lease.cancel();
-    holding.lease = this.#lease(from, leaseMs);
+    holding.lease = this.#startLease(from, leaseMs);
     if (request.type === "pull" || request.type === "chunk") {
       return this.#read(holding, request);
     }
@@ -95,7 +95,7 @@ export class ShardHolder {
   async stop(): Promise<void> {
     this.#isStopped = true;
     [...this.#holdings.keys()].forEach((coordinator) => this.#close(coordinator));
-    await this.#closed;
+    await this.#closing;
   }
 
   async #hold(
@@ -109,7 +109,7 @@ export class ShardHolder {
     if (this.#isStopped || this.#pause !== null || this.#holdings.size >= holdingsMax) {
       return refused("busy");
     }
-    const lease = this.#lease(from, holdMs + 2 * travelMs);
+    const lease = this.#startLease(from, holdMs + 2 * travelMs);
     const holding: Holding = { id, shards: new Map(), lease };
     this.#holdings.set(from, holding);
     const { ended } = this.#beginPause(holding, holdMs);
@@ -203,7 +203,7 @@ export class ShardHolder {
     return { type: "pulled", block, hasChunks };
   }
 
-  #lease(coordinator: NodeId, durationMs: number): Timer {
+  #startLease(coordinator: NodeId, durationMs: number): Timer {
     return this.#core.env.timers.after(durationMs, () => this.#close(coordinator));
   }
 
@@ -218,6 +218,6 @@ export class ShardHolder {
   }
 
   #free(held: HeldShard): void {
-    this.#closed = Promise.all([this.#closed, held.close()]).then(() => null);
+    this.#closing = Promise.all([this.#closing, held.close()]).then(() => null);
   }
 }

@@ -59,8 +59,8 @@ const loadLocksMax = 250;
 const loadBytesMax = 256 * 1024;
 
 /**
- * Divides the records of a request among the shards. A record that a shard could not apply is
- * refused here, because an exception in a state machine ends the process.
+ * Validates the records of a request, and groups them into batches by shard. A record that a shard
+ * could not apply must be refused here, before it is in a Raft log.
  */
 export class RestoreBatches {
   readonly byShard = new Map<ShardId, RestoreBatch[]>();
@@ -76,7 +76,7 @@ export class RestoreBatches {
   readonly #limits: SizeLimits;
   readonly #attempt: number | null;
   readonly #groups = new Map<string, GroupRecord>();
-  /** The content type of the last key. Most keys have that of their predecessor. */
+  /** The last validated content type, cached because most keys repeat it. */
   #checkedType = "";
 
   /**
@@ -101,7 +101,7 @@ export class RestoreBatches {
         const name = checkedKey(record.name, limits);
         this.#groups.set(latin1Of(name), record);
         if (isWanted(name)) {
-          this.#loadFor(table.ring.shardOf(name), name.length).groups.push(record);
+          this.#batchFor(table.ring.shardOf(name), name.length).groups.push(record);
         }
       } else if (record.type === "upload" || record.type === "chunk") {
         checkedKey(record.key, limits);
@@ -123,7 +123,7 @@ export class RestoreBatches {
   lockBatches(stamp: string): ReadonlyMap<ShardId, readonly (readonly MovedLock[])[]> {
     const locks = this.#locks.flatMap((it) => (it.stamp === stamp ? it.lock : []));
     const byShard = Map.groupBy(locks, ({ name }) => this.#table.ring.shardOf(name));
-    return new Map([...byShard].map(([shard, all]) => [shard, divided(all)]));
+    return new Map([...byShard].map(([shard, all]) => [shard, splitIntoBatches(all)]));
   }
 
   #addKey(record: KeyBackupRecord): void {
@@ -165,7 +165,7 @@ export class RestoreBatches {
         throw malformed("the state of a job is beyond its limits");
       }
     }
-    this.#loadFor(shard, bytes + jobBytes).keys.push(withJob(job, restored));
+    this.#batchFor(shard, bytes + jobBytes).keys.push(withJob(job, restored));
   }
 
   #addAnswer(answer: RestoredAnswer): void {
@@ -191,12 +191,12 @@ export class RestoreBatches {
     // Without a resource, the retry may arrive at any shard.
     const { shards, ring } = this.#table;
     for (const shard of resource.length === 0 ? shards : [ring.shardOf(resource)]) {
-      this.#loadFor(shard, resource.length + outcome.length).answers.push(answer);
+      this.#batchFor(shard, resource.length + outcome.length).answers.push(answer);
     }
   }
 
-  /** Returns the load of a shard that has room for a record of this size. */
-  #loadFor(shard: ShardId, bytes: number): RestoreBatch {
+  /** Returns a shard's last batch, or starts a new one if a record of this size does not fit. */
+  #batchFor(shard: ShardId, bytes: number): RestoreBatch {
     const loads = this.byShard.get(shard) ?? [];
     let load = loads.at(-1);
     if (
@@ -213,7 +213,7 @@ export class RestoreBatches {
   }
 }
 
-/** Limit of versions and times. Adding to such a number gives a safe integer. */
+/** Upper limit of versions and times, low enough that later additions cannot overflow. */
 const countMax = Math.floor(groupTtlMs / 2);
 
 function checkTime(time: RestoredTime): RestoredTime {
@@ -223,7 +223,7 @@ function checkTime(time: RestoredTime): RestoredTime {
   return time;
 }
 
-/** Returns the lock that has the form of this answer, or null. Throws if it is malformed. */
+/** Decodes a lock, which backups store as an answer record. Returns null for a real answer. */
 function checkedLock(answer: RestoredAnswer): StampedLock | null {
   let stamped;
   try {
@@ -243,8 +243,7 @@ function checkedLock(answer: RestoredAnswer): StampedLock | null {
   return stamped;
 }
 
-/** Divides the locks of a shard into commands. */
-function divided(locks: readonly MovedLock[]): MovedLock[][] {
+function splitIntoBatches(locks: readonly MovedLock[]): MovedLock[][] {
   const batches: MovedLock[][] = [];
   let bytes = Infinity;
   for (const lock of locks) {
@@ -306,8 +305,8 @@ function restoredPart(
 }
 
 /**
- * Derives an id that no request can give to another key, and that no client's upload has. Each
- * attempt has its own, because a closed shard keeps the uploads of an abandoned one as retired.
+ * Derives an upload id by hashing, so that it cannot collide with another key's or a client's. It
+ * includes the attempt, because a shard keeps the ids of an abandoned attempt as retired.
  */
 function restoredId(key: Uint8Array, id: string, attempt: number | null): string {
   const origin = Buffer.from(attempt === null ? id : `#${attempt}#${id}`);

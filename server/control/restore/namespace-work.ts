@@ -29,17 +29,17 @@ import type { NamespaceLoader } from "./namespace-loader.ts";
 
 /** The next client would create this namespace again, and find it empty. So it is not deleted. */
 const recreatedName = "default";
-/** An attempt that no restore reaches. A namespace that has seen it is never opened by one. */
+/** A fencing token above all real attempts. A namespace that has seen it refuses every restore. */
 const barred = Number.MAX_SAFE_INTEGER;
 /** Number of commands with which one request clears a namespace, and of the leases in each. */
 const clearedMax = { commands: 20, leases: 2000 };
 
-/** Says what happens to a namespace that a recovery has taken back into its load. */
+/** Describes what happens to a namespace that a recovery has rolled back to a half-loaded state. */
 export function fateOfIncomplete(name: string | undefined): string {
   return name === recreatedName ? "stays closed until you delete it" : "is deleted";
 }
 
-/** The work of one request of a restore or an import on namespaces. */
+/** Creates, loads, opens and deletes namespaces for one request of a restore or an import. */
 export class NamespaceWork {
   readonly #loader: NamespaceLoader;
   readonly #context: WritingContext;
@@ -52,9 +52,8 @@ export class NamespaceWork {
   }
 
   /**
-   * Makes one step of the load of a namespace. Resolves to its shard, if it has one.
-   *
-   * @param ofStandby the attempt of a standby, whose namespaces refuse earlier ones
+   * Runs one step of loading a namespace, and resolves to its shard, if it has one. `ofStandby` is
+   * the attempt number of a standby, which serves as the fencing token.
    */
   async step(
     { step, run, shard, attempt = null, records }: NamespaceLoadRequest,
@@ -110,8 +109,8 @@ export class NamespaceWork {
   }
 
   /**
-   * Fences off earlier loads, and deletes some of their records. Resolves to whether none is left.
-   * The records of this load have the next higher fence, so a late repetition cannot delete them.
+   * Fences off earlier loads and deletes some of their records. Resolves to whether none is left.
+   * Clearing uses the token `2 * attempt` and loading the next, so a delayed clear is refused.
    */
   async #clear(head: NamespaceHead, shard: ShardId, attempt: number): Promise<boolean> {
     // The next load then gets a higher number.
@@ -134,7 +133,7 @@ export class NamespaceWork {
 
   /** Makes the namespaces that are being loaded refuse earlier attempts. */
   async fence(attempt: number): Promise<void> {
-    for (const { id, namespace } of await this.#open()) {
+    for (const { id, namespace } of await this.#listOpen()) {
       if ((await this.#loader.status(id, this.#context)).isLoading) {
         await this.#load(namespace, id, { type: "load_fenced", attempt, step: null });
       }
@@ -142,8 +141,7 @@ export class NamespaceWork {
   }
 
   /**
-   * Returns the namespaces that do not belong to a standby with this outline: it lacks their names,
-   * or they are not being loaded.
+   * Returns the namespaces that a standby must delete: those not in the outline, or not loading.
    */
   async unwanted(outline: readonly BackupRecord[]): Promise<readonly NamespaceShardRecord[]> {
     const names = new Set(headsOf(outline).map(({ name }) => name));
@@ -173,7 +171,7 @@ export class NamespaceWork {
 
   /** Lists the keys that a namespace has loaded. */
   async contents(name: string, start: Uint8Array): Promise<ContentsPage> {
-    const { id } = (await this.#open()).find(({ namespace }) => namespace.name === name) ?? {};
+    const { id } = (await this.#listOpen()).find(({ namespace }) => namespace.name === name) ?? {};
     if (id === undefined || !(await this.#loader.status(id, this.#context)).isLoading) {
       return { items: [], next: null };
     }
@@ -185,7 +183,7 @@ export class NamespaceWork {
   /** Returns why a backup with this outline must not be restored as a whole, or null. */
   async objection(outline: readonly BackupRecord[]): Promise<ServiceError | null> {
     const names = new Set(headsOf(outline).map(({ name }) => name));
-    for (const { id, namespace } of await this.#open()) {
+    for (const { id, namespace } of await this.#listOpen()) {
       const status = await this.#loader.status(id, this.#context);
       if (status.isLoading || hasData(status) || (names.has(namespace.name) && isUsed(status))) {
         return clusterRefuses(
@@ -220,7 +218,7 @@ export class NamespaceWork {
     nowMs: number,
   ): Promise<readonly string[]> {
     const heads = outline && headsOf(outline);
-    const present = await this.#open();
+    const present = await this.#listOpen();
     const closed = (heads ?? [])
       .map(({ name }) => name)
       .filter((name) => !present.some(({ namespace }) => namespace.name === name));
@@ -231,7 +229,7 @@ export class NamespaceWork {
         continue;
       }
       const { keys, revision: known } = head ?? status;
-      if (status.keys !== keys || (await this.#isBarred(id, attempt))) {
+      if (status.keys !== keys || (await this.#probeBarred(id, attempt))) {
         closed.push(namespace.name);
         continue;
       }
@@ -245,7 +243,7 @@ export class NamespaceWork {
     return closed;
   }
 
-  /** Ends the loads of revived namespaces, and returns these. None opens: it may lack keys. */
+  /** Deletes or bars the namespaces that a recovery has left half loaded, and returns them. */
   async settle() {
     const settled: { shard: ShardId; name: string; keys: number }[] = [];
     // The map may have gone back to before a namespace was opened.
@@ -269,7 +267,7 @@ export class NamespaceWork {
   /** Resolves to the states of the namespaces, without the one that `settle` leaves closed. */
   async states(): Promise<readonly NamespaceStatus[]> {
     const states: NamespaceStatus[] = [];
-    for (const { id } of await this.#open()) {
+    for (const { id } of await this.#listOpen()) {
       const status = await this.#loader.status(id, this.#context);
       if (!status.isLoading || !this.#loader.wasRevived(id)) {
         states.push(status);
@@ -282,7 +280,7 @@ export class NamespaceWork {
     return { type: "load_end", revision, ...(this.#loader.has("counted_loads") && { keys }) };
   }
 
-  async #isBarred(shard: ShardId, attempt: number): Promise<boolean> {
+  async #probeBarred(shard: ShardId, attempt: number): Promise<boolean> {
     const mayBe = this.#loader.wasRevived(shard) && this.#loader.has("standby_steps");
     return (
       mayBe && (await this.#send(shard, { type: "load_fenced", attempt, step: null })) !== null
@@ -295,7 +293,7 @@ export class NamespaceWork {
    */
   async discard(hasTime: () => boolean): Promise<boolean> {
     let deleted = 0;
-    for (const { id, namespace } of await this.#open()) {
+    for (const { id, namespace } of await this.#listOpen()) {
       if ((await this.#loader.status(id, this.#context)).isLoading) {
         if (deleted++ > 0 && !hasTime()) {
           return false;
@@ -306,7 +304,7 @@ export class NamespaceWork {
     return true;
   }
 
-  /** Unless it `restarts`, a load accepts an unfinished one only while that has nothing yet. */
+  /** Throws if the namespace has been written to, or has a partial load and `restarts` is false. */
   async #refuseUsed(
     { id, namespace: { name, isOpen } }: NamespaceShardRecord,
     restarts: boolean,
@@ -340,7 +338,7 @@ export class NamespaceWork {
     const settings = quotaBytes > 0 ? { quotaBytes, historyMs } : {};
     const { id } = found?.namespace.isOpen === true ? found : await put(found ? {} : settings);
     await this.#load(head, id, { type: "load_begin" });
-    // A survivor that has missed the whole load could not tell it from an unused namespace.
+    // Record the load in the map: to a replica that missed it, the namespace would look unused.
     if (this.#loader.has("noted_loads") && found?.namespace.hasLoad !== true) {
       await this.#writes.track(this.#loader.admin.noteLoad(id, this.#context.deadlineMs));
     }
@@ -384,11 +382,11 @@ export class NamespaceWork {
   }
 
   async #shardsOf(outline: readonly BackupRecord[]) {
-    const ids = new Map((await this.#open()).map(({ id, namespace }) => [namespace.name, id]));
+    const ids = new Map((await this.#listOpen()).map(({ id, namespace }) => [namespace.name, id]));
     return headsOf(outline).map((head) => [head, ids.get(head.name)] as const);
   }
 
-  async #open(): Promise<readonly NamespaceShardRecord[]> {
+  async #listOpen(): Promise<readonly NamespaceShardRecord[]> {
     return (await this.#loader.admin.list()).filter(({ namespace }) => namespace.isOpen);
   }
 

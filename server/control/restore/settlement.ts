@@ -1,7 +1,8 @@
 /**
- * After a recovery, the mark and the shards may be at different steps of a restore. The settlement
- * makes them agree. If any shard has opened with restored keys, the restore is completed, because
- * clients may have written to that shard. Otherwise it is abandoned. README.md lists the cases.
+ * A recovery revives shards from surviving replicas, which may be behind. So the shards and the
+ * mark (the meta shard's record of a restore) may then disagree about the restore's phase.
+ * Settlement reconciles them: it completes the restore if any shard has opened with restored keys,
+ * because clients may have written there, and abandons it otherwise. README.md lists the cases.
  */
 import { hasFeature } from "../../../cluster/feature-level.ts";
 import { cutOff, isActive, isRingChange } from "../../../cluster/sharding/reconfiguration.ts";
@@ -46,8 +47,8 @@ const waitMs = 50;
 export class Settlement {
   readonly #core: NodeCore;
   readonly #loader: NamespaceLoader;
-  /** The term of the last recovery that has left nothing to do. */
-  #settled = 0;
+  /** The Raft term of the last recovery that is fully settled. */
+  #settledTerm = 0;
   #dueMs = -Infinity;
 
   constructor(core: NodeCore, loader: NamespaceLoader) {
@@ -55,33 +56,33 @@ export class Settlement {
     this.#loader = loader;
   }
 
-  /** Makes a round on the leader of the meta shard, if one is due. Call with each tick. */
+  /** Runs a round on the leader of the meta shard, if one is due. Call with each tick. */
   tick(): void {
     const { log, clock } = this.#core.env;
     if (clock() < this.#dueMs) {
       return;
     }
     this.#dueMs = clock() + retryMs;
-    if (this.#core.meta.isLedHere() && recoveryEra(this.#core) !== this.#settled) {
+    if (this.#core.meta.isLedHere() && recoveryEra(this.#core) !== this.#settledTerm) {
       this.#dueMs = Infinity;
-      this.#round(clock() + roundMs)
+      this.#runRound(clock() + roundMs)
         .catch((error: unknown) => log.warn({ error }, "settling a restore has failed"))
         .finally(() => (this.#dueMs = clock() + retryMs));
     }
   }
 
-  /** Makes rounds while they find work, at most until the deadline. */
+  /** Runs rounds until no work is left, or until the deadline. */
   async settle(deadlineMs: number): Promise<Outcome> {
     const { clock, timers } = this.#core.env;
-    let outcome = await this.#round(deadlineMs);
+    let outcome = await this.#runRound(deadlineMs);
     while (outcome === "unfinished" && clock() + waitMs < deadlineMs) {
       await pause(timers, waitMs);
-      outcome = await this.#round(deadlineMs);
+      outcome = await this.#runRound(deadlineMs);
     }
     return outcome;
   }
 
-  async #round(deadlineMs: number): Promise<Outcome> {
+  async #runRound(deadlineMs: number): Promise<Outcome> {
     const { router, meta, env } = this.#core;
     let outcome: Outcome = "unknown";
     try {
@@ -91,10 +92,10 @@ export class Settlement {
         recovery === null ||
         (isRestoring(mark) && !mustSettle(mark, recovery) && !lacksUsers(mark))
       ) {
-        this.#settled = recovery?.term ?? 0;
+        this.#settledTerm = recovery?.term ?? 0;
         return "settled";
       }
-      // A shard without keys in the map may have some, if the map has gone back.
+      // Ask even shards that own no keys according to the map, which may have been rolled back.
       const born = meta.map?.shards.filter((it) => isDataShard(it) && it.bornOn === undefined);
       const ids = born?.map(({ id }) => id) ?? [];
       const soon = ownContext(Math.min(deadlineMs, env.clock() + askMs));
@@ -107,7 +108,7 @@ export class Settlement {
         ? "settled"
         : await this.#carryOut(decided, shards, recovery, deadlineMs);
       if (outcome === "settled") {
-        this.#settled = recovery.term;
+        this.#settledTerm = recovery.term;
       }
     } catch (error) {
       if (!(error instanceof ServiceError)) {
@@ -117,7 +118,7 @@ export class Settlement {
     return outcome;
   }
 
-  /** Takes the mark over, so that no request from before the recovery can change it. */
+  /** Decides how the restore ends. Raises the mark's attempt, to fence off earlier requests. */
   async #decide(
     seen: RestoreMark | null,
     shards: readonly ShardProgress[],
@@ -126,16 +127,17 @@ export class Settlement {
   ) {
     const { meta, router } = this.#core;
     const { term } = recovery;
-    const hasGoneBack = recovery.shards.some(({ shard }) => shard === metaShard);
+    const isMetaRevived = recovery.shards.some(({ shard }) => shard === metaShard);
     const known = seen?.attempt ?? 0;
     // The namespaces were empty when such a restore began to load, and only its end opens them.
-    const mayHaveEnded = hasGoneBack && mayBeBehind(seen, shards);
+    const mayHaveEnded = isMetaRevived && mayBeBehind(seen, shards);
     const states = known < term && mayHaveEnded ? await this.#namespaces(deadlineMs).states() : [];
     const hasOpenKeys = states.some(isOpenWithKeys);
-    const phase = known < term ? phaseAfterRecovery(seen, shards, hasGoneBack, hasOpenKeys) : null;
+    const phase =
+      known < term ? phaseAfterRecovery(seen, shards, isMetaRevived, hasOpenKeys) : null;
     const ringChanges = meta.reconfigurations.filter(isActive).filter(isRingChange);
     // Unless the meta shard has gone back, these reconfigurations are newer than any restore.
-    if (phase === null || (ringChanges.length > 0 && !hasGoneBack)) {
+    if (phase === null || (ringChanges.length > 0 && !isMetaRevived)) {
       return unchanged(await readMark(this.#core), seen);
     }
     // If one of them stays, the meta shard refuses the mark, and the next round tries again.
@@ -163,7 +165,7 @@ export class Settlement {
       isRestoring(seen) && isSame && !awaitsRestore(seen) ? seen : forgottenAfter(seen);
     const stale = !isSame && meta.standbyUsers.length > 0 ? { users: new Uint8Array(0) } : {};
     // A restore that is really opening keeps its run, whose last request brings the users.
-    const run = seen?.phase === "opening" && !hasGoneBack ? seen.run : "";
+    const run = seen?.phase === "opening" && !isMetaRevived ? seen.run : "";
     const decide = (now: RestoreMark | null) => {
       unchanged(now, seen);
       return { ...backup, phase, run, attempt: term };
@@ -253,7 +255,7 @@ export class Settlement {
   }
 }
 
-/** Returns whether a recovery takes an unfinished restore out of the operator's hands. */
+/** Returns whether a restore began before the recovery, so that only the settlement may end it. */
 export function mustSettle(mark: RestoreMark, recovery: Pick<Recovery, "term">): boolean {
   return mark.attempt <= recovery.term;
 }
@@ -269,15 +271,13 @@ export function isOpenWithKeys({ isLoading, keys }: NamespaceStatus): boolean {
 }
 
 /**
- * Returns the phase in which a restore from before a recovery ends. Null keeps the mark.
- *
- * @param hasGoneBack whether the meta shard was revived
- * @param hasOpenKeys whether a namespace that the restore may have filled is open
+ * Returns the phase in which a restore from before a recovery must end, or null to keep the mark.
+ * `hasOpenKeys` says whether a namespace that the restore may have filled is open.
  */
 export function phaseAfterRecovery(
   mark: RestoreMark | null,
   shards: readonly RestoreProgress[],
-  hasGoneBack: boolean,
+  isMetaRevived: boolean,
   hasOpenKeys: boolean,
 ): RestoreMark["phase"] | null {
   const known = mark?.attempt ?? 0;
@@ -295,7 +295,7 @@ export function phaseAfterRecovery(
   if (isLoading && opened.length === 0 && mark?.phase !== "opening" && !hasEnded) {
     return "discarding";
   }
-  if (!isRestoring(mark) && !(hasGoneBack && newest > known)) {
+  if (!isRestoring(mark) && !(isMetaRevived && newest > known)) {
     return null;
   }
   const isComplete = mark?.phase === "opening" || hasEnded || opened.some(({ keys }) => keys > 0);

@@ -35,14 +35,14 @@ type LoadOptions = Pick<RestoreLoadCommand, "attempt" | "overwrites" | "incomple
 
 /** Maximum number of shards on which one request works at the same time. */
 const shardsAtOnce = 16;
-/** Size of the values that one comparison reads. It is above the largest value of any setting. */
+/** Maximum bytes that one comparison reads. It exceeds the largest configurable value. */
 const comparedBytesMax = 8 * 1024 * 1024 + restoreReadBytesMax;
 /** Limits of the keys that one command deletes. */
 const discardedMax = { limit: 1000, bytesMax: 256 * 1024 };
 /** Number of names that one command of a standby deletes. */
 const droppedMax = 250;
-/** Number of chunks after which a restore restarts the time of their upload. */
-const chunksPerKeep = 8;
+/** A restore renews the lease of an upload after this many chunks. */
+const chunksPerRenewal = 8;
 const linearizable = { type: "linearizable" } as const;
 const noName = new Uint8Array(0);
 
@@ -69,10 +69,9 @@ export class ShardWork {
     return this.#chosen ?? this.#router.table.shards;
   }
 
-  /** Asks each shard for its stage. */
   async progress(): Promise<readonly ShardProgress[]> {
     const all: ShardProgress[] = [];
-    await eachOf(this.#shards, async (shard) => {
+    await runAll(this.#shards, async (shard) => {
       const answer = await this.#query(shard, { type: "restore_progress" });
       all.push({ ...answer, shard, lastMove: answer.lastMove ?? 0 });
     });
@@ -82,7 +81,7 @@ export class ShardWork {
   /** Moves all shards to a stage. Returns the number of keys that they have loaded. */
   async stage({ attempt, revision }: Attempt, stage: RestoreStage): Promise<number> {
     let keys = 0;
-    await eachOf(this.#shards, async (shard) => {
+    await runAll(this.#shards, async (shard) => {
       const command = { type: "restore_stage", attempt, stage, revision } as const;
       const result = await this.#execute(shard, command, "restore_staged");
       keys += result.keys;
@@ -93,7 +92,7 @@ export class ShardWork {
   /** Returns whether no shard has a key or a lock. */
   async isEmpty(): Promise<boolean> {
     let found = 0;
-    await eachOf(this.#shards, async (shard) => {
+    await runAll(this.#shards, async (shard) => {
       const range = { start: noName, end: null, limit: 1, bytesMax: 1, keysOnly: true };
       const { items } = await this.#query(shard, { type: "scan", ...range });
       const first = { prefix: noName, start: null, limit: 1 };
@@ -103,7 +102,7 @@ export class ShardWork {
     return found === 0;
   }
 
-  /** Lists the keys or TTL groups of the first shard that a cursor has not passed. */
+  /** Lists one page of keys or TTL groups, from the first shard at or after the cursor. */
   async contents(
     { ofGroups, cursor }: ContentsRequest,
     trustsChunks: boolean,
@@ -125,7 +124,7 @@ export class ShardWork {
 
   /** Stores records. An `upload` record counts as a written key if its chunks are needed. */
   async load(loads: RestoreBatches, options: LoadOptions): Promise<RestoreCounts> {
-    await eachOf([...loads.drops], ([shard, drops]) =>
+    await runAll([...loads.drops], ([shard, drops]) =>
       this.#drop(shard, drops, options.attempt ?? 0),
     );
     let needed = 0;
@@ -138,17 +137,17 @@ export class ShardWork {
 
   /** Stores the locks of the segment that a standby is applying. */
   async loadLocks(loads: RestoreBatches, attempt: number, stamp: string): Promise<void> {
-    await eachOf([...loads.lockBatches(stamp)], async ([shard, batches]) => {
+    await runAll([...loads.lockBatches(stamp)], async ([shard, batches]) => {
       for (const locks of batches) {
         await this.#execute(shard, { type: "restore_locks", attempt, stamp, locks }, "done");
       }
     });
   }
 
-  /** Ends the locks of a standby, unless they belong to the segment with this stamp. */
+  /** Releases the locks of a standby, except those that came from the segment with this stamp. */
   async endOtherLocks(attempt: number, stamp: string): Promise<void> {
     const command = { type: "restore_locks", attempt, stamp, locks: [] } as const;
-    await eachOf(this.#shards, async (shard) => void (await this.#execute(shard, command, "done")));
+    await runAll(this.#shards, async (shard) => void (await this.#execute(shard, command, "done")));
   }
 
   async #drop(shard: ShardId, drops: readonly DropRecord[], attempt: number): Promise<void> {
@@ -175,7 +174,7 @@ export class ShardWork {
       const result = await send(part.key, { ...part, ...options, type: "restore_upload" });
       return expected(result, "restored").written;
     }
-    if (part.index % chunksPerKeep === 0) {
+    if (part.index % chunksPerRenewal === 0) {
       const { key, id } = part;
       expected(await send(key, { type: "upload_keep", key, id, chunks: 0 }), "done");
     }
@@ -189,7 +188,7 @@ export class ShardWork {
       const { groups, answers } = load;
       const keys =
         isLive && !options.overwrites
-          ? await this.#withoutKept(shard, load, options, counts)
+          ? await this.#skipExisting(shard, load, options, counts)
           : load.keys;
       let command: RestoreLoadCommand = { type: "restore_load", ...options, groups, answers, keys };
       do {
@@ -205,8 +204,8 @@ export class ShardWork {
     });
   }
 
-  /** Counts and leaves out the existing keys with a TTL group, so that they create no group. */
-  async #withoutKept(
+  /** Filters out and counts keys that already exist, so that their TTL groups are not created. */
+  async #skipExisting(
     shard: ShardId,
     { keys }: RestoreBatch,
     { incomplete }: LoadOptions,
@@ -229,7 +228,7 @@ export class ShardWork {
    */
   async discard({ attempt }: Attempt, hasTime: () => boolean): Promise<boolean> {
     let unfinished = 0;
-    await eachOf(this.#shards, async (shard) => {
+    await runAll(this.#shards, async (shard) => {
       let start: Uint8Array = noName;
       do {
         const range = { start, end: null, ...discardedMax, keysOnly: true };
@@ -251,14 +250,14 @@ export class ShardWork {
   /** Deletes all kept answers of shards that are loading for this attempt. */
   async discardAnswers({ attempt }: Attempt): Promise<void> {
     const command = { type: "restore_discard", attempt, keys: [] } as const;
-    await eachOf(this.#shards, async (shard) => {
+    await runAll(this.#shards, async (shard) => {
       for (let deleted = 1; deleted > 0;) {
         deleted = (await this.#execute(shard, command, "restore_staged")).keys;
       }
     });
   }
 
-  /** Counts like `load` without `overwrites`, but changes nothing. */
+  /** A dry run of `load` without `overwrites`: returns the same counts, but changes nothing. */
   compare(loads: RestoreBatches, incomplete?: readonly string[]): Promise<RestoreCounts> {
     // One shard at a time, because the existing values can be large.
     const slots = new Semaphore(1);
@@ -271,7 +270,7 @@ export class ShardWork {
     );
   }
 
-  /** Returns the ids of the large values that equal one of these records, but lack a chunk. */
+  /** Returns the ids of stored large values that match one of these records, but lack a chunk. */
   async incomplete(records: readonly BackupRecord[]): Promise<string[]> {
     const found = [];
     for (const each of records) {
@@ -291,7 +290,7 @@ export class ShardWork {
   async #hasChunks(key: Uint8Array, large: LargeValue): Promise<boolean> {
     const indexes = Array.from({ length: chunksOf(large) }, (_, index) => index);
     let isWhole = true;
-    await eachOf(indexes, async (index) => {
+    await runAll(indexes, async (index) => {
       const name = { type: "chunk", key, id: large.id, index, isProbe: true } as const;
       if (isWhole) {
         const { value } = await this.#router.query(
@@ -353,8 +352,8 @@ export class ShardWork {
 }
 
 /**
- * Adds the TTL groups that the keys join to those of the command. A shard checks only the listed
- * groups against its arcs, and would create the others even after their names have moved away.
+ * Lists the TTL groups of the keys in the command. A shard checks only listed groups against its
+ * ranges of the hash ring, and would create the others even if they now belong to another shard.
  */
 function withJoinedGroups(command: RestoreLoadCommand): RestoreLoadCommand {
   const joined = command.keys.flatMap(({ group, time }) =>
@@ -389,7 +388,7 @@ async function count(
   work: (shard: ShardId, load: RestoreBatch, counts: RestoreCounts) => Promise<void>,
 ): Promise<RestoreCounts> {
   const counts = { written: 0, unchanged: 0, conflicts: 0, ungrouped };
-  await eachOf([...byShard], async ([shard, loads]) => {
+  await runAll([...byShard], async ([shard, loads]) => {
     for (const load of loads) {
       await work(shard, load, counts);
     }
@@ -397,8 +396,8 @@ async function count(
   return counts;
 }
 
-/** Works on all items. Rejects with the first failure, but only when no work is left running. */
-async function eachOf<T>(items: readonly T[], work: (item: T) => Promise<void>): Promise<void> {
+/** Runs `work` with bounded concurrency. After a failure, awaits the running work, then rejects. */
+async function runAll<T>(items: readonly T[], work: (item: T) => Promise<void>): Promise<void> {
   const slots = new Semaphore(shardsAtOnce);
   const failures: unknown[] = [];
   const attempt = async (item: T): Promise<void> => {

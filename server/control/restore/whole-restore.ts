@@ -1,7 +1,7 @@
 /**
- * A whole restore closes an empty cluster, loads it, and opens it. Each phase is written to the
- * mark before the shards follow it, so any node can repeat any request after a failure. Users and
- * roles come last, in the entry that ends the restore. README.md lists the phases.
+ * A whole restore closes an empty cluster, loads a backup, and opens it. Each phase is written to
+ * the mark (the meta shard's record of the restore) before the shards enter it, so any node can
+ * retry any request. Users and roles come last, in the entry that ends the restore. See README.md.
  */
 import { hasFeature } from "../../../cluster/feature-level.ts";
 import { isActive, isRingChange } from "../../../cluster/sharding/reconfiguration.ts";
@@ -101,12 +101,12 @@ export class WholeRestore {
     const work = new ShardWork(router, later);
     let mark = await this.#attempts.change(
       (now) => attemptAfter(now, silent, { ...summary, run: request.run }, recoveryEra(this.#core)),
-      this.#noteOfUsers(summary.backupId, isOn || users.length > 0),
+      this.#usersRecordOf(summary.backupId, isOn || users.length > 0),
       context.writes,
     );
     if (mark.phase === "checking") {
       const findObjection = async () => (keepsKeys ? null : this.#objection(request, later, false));
-      mark = await this.#check(mark, later, findObjection);
+      mark = await this.#closeIfEmpty(mark, later, findObjection);
     }
     if (mark.phase === "loading") {
       await work.stage(mark, "loading");
@@ -114,14 +114,14 @@ export class WholeRestore {
     return { needsRecords: mark.phase === "loading", ...kept };
   }
 
-  /** Returns the users that stay. Those of a switchover's former source are out of date. */
+  /** Returns the existing users and roles to keep. A switchover's former source keeps no users. */
   #keptAccess() {
     const present = this.#core.access.state;
     return this.#core.meta.closure?.phase === "switched" ? withoutUsers(present) : present;
   }
 
-  /** Tells a settlement whether it may open the keys without the last request of the restore. */
-  #noteOfUsers(backupId: string, isOn: boolean): { users?: Uint8Array } {
+  /** Records whether the backup has users, so that a recovery does not open keys without them. */
+  #usersRecordOf(backupId: string, isOn: boolean): { users?: Uint8Array } {
     const isKept = hasFeature(this.#core.router.table.featureLevel, "standby_steps");
     return isKept && backupId !== standbyBackupId
       ? { users: blockOf({ type: "access", isOn, epoch: 0 }) }
@@ -165,7 +165,7 @@ export class WholeRestore {
   }
 
   /** Closes all shards. If they are not empty, opens them again and throws. */
-  async #check(
+  async #closeIfEmpty(
     checking: RestoreMark,
     context: WritingContext,
     findObjection: () => Promise<ServiceError | null>,

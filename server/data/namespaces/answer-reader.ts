@@ -28,7 +28,7 @@ export interface RereadablePages {
 }
 
 const MiB = 1024 * 1024;
-/** Size of an answer that the reservation of every request covers. */
+/** A response up to this size needs no memory beyond what every request reserves. */
 const freeBytes = 8 * 1024;
 /** Memory for one page and its encoded form. */
 const pageBytes = 3 * MiB;
@@ -47,8 +47,8 @@ class MustWaitForMemory extends Error {
 }
 
 /**
- * The queries and the memory of one answer. It keeps the encoded lists while the client has memory
- * to spare. Otherwise it only measures them, and reads them again while the client takes them.
+ * Reads the pages of one response within the client's memory budget. Lists that fit stay in memory.
+ * Larger ones are read twice: first to measure their size, and again to stream them.
  */
 export class AnswerPageReader {
   readonly #options: ReadingOptions;
@@ -62,7 +62,7 @@ export class AnswerPageReader {
   #kept: Map<RereadablePages, Uint8Array[]> | null = null;
   /** Whether long lists are only measured now, and read again when they are sent. */
   #readsTwice = false;
-  /** Whether `run` has ended, so that nothing can be repeated after a wait. */
+  /** Whether the first pass has ended. The second cannot be restarted to wait for memory. */
   #isMeasured = false;
 
   constructor(options: ReadingOptions) {
@@ -92,7 +92,7 @@ export class AnswerPageReader {
     }
   }
 
-  /** Each query has the whole time of the call, so an answer may take as long as it progresses. */
+  /** Each query gets a fresh timeout, so a long response fails only if it stops making progress. */
   ask<Type extends NamespaceQuery["type"]>(
     query: NamespaceQuery & { readonly type: Type },
     freshness: RequiredState,
@@ -105,10 +105,7 @@ export class AnswerPageReader {
     return shard.ask<Type>(query, freshness, this.#context);
   }
 
-  /**
-   * Must be awaited before each further query, with the memory that its answer needs. Throws if the
-   * client has left or has lost its right.
-   */
+  /** Yields between queries and reserves memory. Throws if the client is gone or unauthorized. */
   async pause(bytes = pageBytes): Promise<void> {
     const { shard, call, admit } = this.#options;
     this.#reserve(bytes);

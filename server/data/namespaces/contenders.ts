@@ -34,11 +34,11 @@ type Won = KeyAtRevision & { readonly kv: KeyValue };
 
 /** As in etcd, a contender without a lease gets one that nobody renews. */
 const ownLeaseSeconds = 60;
-/** Time for removing the key of a contender, whose own deadline may have passed. */
+/** Timeout for removing a contender's key. The call's own deadline may have passed. */
 const leaveMs = 10_000;
 const keyIsPut = "the key of the contender is stored";
 
-/** The keys `NAME/LEASE` of one lock or election. The oldest key holds the lock, or leads. */
+/** etcd's lock and election recipe: each contender puts `NAME/LEASE`, and the oldest key wins. */
 export class Contenders {
   readonly #range: NamespaceRange;
   readonly #contender: ContenderCall;
@@ -80,7 +80,7 @@ export class Contenders {
     if (own === undefined) {
       return null;
     }
-    // The call ends before its key is removed. A lost right keeps its error, which clients expect.
+    // The call ends before its key is removed. Permission errors stay, as clients expect them.
     const fail = (error: unknown): void =>
       this.#contender.fail(isUnavailable(error) ? afterWrite(keyIsPut, error) : error);
     const changes = new ChangeWait({ ...this.#contender, fail });
@@ -142,17 +142,14 @@ export class Contenders {
     }
   }
 
-  /**
-   * Deletes the key, unless a later call with the same lease has put it again: that call may hold
-   * the lock by now.
-   */
+  /** Deletes the key, unless a later call with the same lease rewrote it and may hold the lock. */
   #leave({ key, modRevision }: KeyValue): Promise<void> {
     return this.#undo(keyIsPut, () =>
       this.#run(onlyIf(key, "modRevision", modRevision, removal(key))),
     );
   }
 
-  /** Takes a change back as the node, because the client may have lost its rights. */
+  /** Undoes a change with the node's own permissions, because the client may have lost its own. */
   async #undo(changed: string, undo: () => Promise<unknown>): Promise<void> {
     const { call } = this.#contender;
     call.principal = nodeItself;
@@ -256,7 +253,7 @@ export function onlyIf(
   return { type: "txn", compares, success: [request], failure: [] };
 }
 
-/** Returns the request that deletes one key. */
+/** Returns a request that deletes one key. */
 export function removal(key: Uint8Array): KeyRequest {
   return { type: "delete", ...rangeOfKey(key), wantPrevious: false };
 }

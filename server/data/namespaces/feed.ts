@@ -11,15 +11,14 @@ export interface NamespaceFeedOptions extends EventSource {
   readonly checkExists: () => void;
 }
 
-/** Time for which a replica waits for the next revision. */
+/** Timeout of the long poll for the next revision. */
 const pollMs = 500;
-/** Time after which a failed read is repeated. */
 const retryMs = 100;
-/** Time for which new watches of old revisions wait, so that several can share one read. */
+/** New watches of old revisions are delayed by this time, so that several can share one read. */
 const gatherMs = 50;
 /** Maximum number of such waits in a row, while further watches keep arriving. */
 const gatherRoundsMax = 10;
-/** Number of revisions that are cheap enough to read for one watch. */
+/** A watch that is fewer revisions behind than this catches up at once, without that delay. */
 const nearRevisions = 32;
 
 /** Returns whether a read that has failed with this error can succeed later. */
@@ -29,23 +28,23 @@ function isTemporary(error: unknown): boolean {
 }
 
 /**
- * Reads the events of a namespace for all watches on this node. Those that keep up share the live
- * cursor. The others share late cursors, which merge when they meet, and end in the live one.
+ * Reads a namespace's events once for all watches on this node. Those that are up to date share the
+ * live cursor. The others share catch-up cursors, which merge and finally join the live one.
  */
 export class NamespaceFeed {
   readonly #options: NamespaceFeedOptions;
   #live: HistoryCursor | null = null;
-  /** The cursors that are catching up, in the order in which they get their turn. */
-  readonly #late = new Set<HistoryCursor>();
-  /** The watchers that get a cursor before the next late read. */
+  /** The catch-up cursors, in round-robin order. */
+  readonly #catchingUp = new Set<HistoryCursor>();
+  /** The watchers that will be assigned a cursor before the next catch-up read. */
   readonly #waiting = new Set<FeedWatcher>();
-  /** The watchers that wait until `#gathered` fires. */
+  /** The watchers that wait until `#gatherTimer` fires. */
   readonly #gathering = new Set<FeedWatcher>();
-  #gathered: Timer | null = null;
+  #gatherTimer: Timer | null = null;
   #isCatchingUp = false;
   /** The revision that a replica has reported last. */
   #head = 0;
-  /** The functions that wait for a revision, and a bound below all these revisions. */
+  /** Callbacks that wait for a revision, and a lower bound of these revisions. */
   readonly #alarms = new Map<() => void, number>();
   #alarmMin = Infinity;
 
@@ -53,7 +52,7 @@ export class NamespaceFeed {
     this.#options = options;
   }
 
-  /** The revision up to which all watchers that have arrived have got their events. */
+  /** The revision up to which all watchers on the live cursor have received their events. */
   get revision(): number {
     return (this.#live?.next ?? 1) - 1;
   }
@@ -68,26 +67,26 @@ export class NamespaceFeed {
       return this.resume(watcher);
     }
     this.#gathering.add(watcher);
-    if (this.#gathered === null) {
+    if (this.#gatherTimer === null) {
       this.#gather(1);
     }
   }
 
   #gather(round: number): void {
     const { size } = this.#gathering;
-    this.#gathered = this.#options.timers.after(gatherMs, () => {
+    this.#gatherTimer = this.#options.timers.after(gatherMs, () => {
       if (this.#gathering.size > size && round < gatherRoundsMax) {
         return this.#gather(round + 1);
       }
-      this.#gathered = null;
+      this.#gatherTimer = null;
       this.#gathering.forEach((each) => this.resume(each));
       this.#gathering.clear();
     });
   }
 
-  /** Adds a watcher again that has refused an offer. */
+  /** Resumes a watcher that had refused events because its client was slow. */
   resume(watcher: FeedWatcher): void {
-    if (!this.#arrive(watcher, watcher.next)) {
+    if (!this.#tryJoinLive(watcher, watcher.next)) {
       this.#waiting.add(watcher);
       if (!this.#isCatchingUp) {
         void this.#catchUp();
@@ -112,7 +111,7 @@ export class NamespaceFeed {
   }
 
   /** Moves a watcher at this position to the live cursor, unless that cursor is past it. */
-  #arrive(watcher: FeedWatcher, next: number): boolean {
+  #tryJoinLive(watcher: FeedWatcher, next: number): boolean {
     const live = this.#live;
     if (live === null || next < live.next + Number(live.isInside)) {
       return false;
@@ -125,11 +124,11 @@ export class NamespaceFeed {
   #startLive(next: number): void {
     if (this.#live === null) {
       this.#live = new HistoryCursor(next, { ...allKeys, wantPrevious: true });
-      void this.#follow(this.#live);
+      void this.#runLive(this.#live);
     }
   }
 
-  async #follow(live: HistoryCursor): Promise<void> {
+  async #runLive(live: HistoryCursor): Promise<void> {
     const { shard } = this.#options;
     for (await shard.pause(); live.watchers.size > 0; await shard.pause()) {
       await this.#advance(live, Infinity);
@@ -152,22 +151,22 @@ export class NamespaceFeed {
   /** Reads one page at a time. Every second turn goes to the oldest cursor, so that they merge. */
   async #catchUp(): Promise<void> {
     this.#isCatchingUp = true;
-    for (let turn = 0; this.#late.size + this.#waiting.size > 0; turn++) {
+    for (let turn = 0; this.#catchingUp.size + this.#waiting.size > 0; turn++) {
       await this.#options.shard.pause();
       this.#placeWaiting();
-      const sorted = this.#merged();
-      const [cursor] = turn % 2 === 0 ? sorted : this.#late;
+      const sorted = this.#mergeCursors();
+      const [cursor] = turn % 2 === 0 ? sorted : this.#catchingUp;
       if (cursor === undefined) {
         continue;
       }
-      this.#late.delete(cursor);
+      this.#catchingUp.delete(cursor);
       const until = sorted[sorted.indexOf(cursor) + 1]?.next ?? Infinity;
       if ((await this.#advance(cursor, until)) && cursor.next > this.#head) {
         this.#startLive(cursor.next);
       }
       for (const watcher of cursor.watchers) {
-        if (!this.#arrive(watcher, cursor.next)) {
-          this.#late.add(cursor);
+        if (!this.#tryJoinLive(watcher, cursor.next)) {
+          this.#catchingUp.add(cursor);
           break;
         }
       }
@@ -178,25 +177,27 @@ export class NamespaceFeed {
   /** A watcher joins an older cursor if that at most doubles the revisions that it waits for. */
   #placeWaiting(): void {
     const waiting = [...this.#waiting].sort((a, b) => a.next - b.next);
-    const ahead = [...this.#late].sort((a, b) => b.next - a.next);
+    const ahead = [...this.#catchingUp].sort((a, b) => b.next - a.next);
     let cursor: HistoryCursor | undefined;
     this.#waiting.clear();
-    for (const watcher of waiting.filter((each) => !this.#arrive(each, each.next))) {
+    for (const watcher of waiting.filter((each) => !this.#tryJoinLive(each, each.next))) {
       const { next } = watcher;
       while ((ahead.at(-1)?.next ?? Infinity) <= next) {
         cursor = ahead.pop();
       }
       if (cursor === undefined || next - cursor.next > Math.max(nearRevisions, this.#head - next)) {
         cursor = new HistoryCursor(next, watcher);
-        this.#late.add(cursor);
+        this.#catchingUp.add(cursor);
       }
       cursor.add(watcher);
     }
   }
 
-  /** Leaves one late cursor at each position that has watchers. Returns them in order. */
-  #merged(): readonly HistoryCursor[] {
-    const sorted = [...this.#late].sort(
+  /**
+   * Merges catch-up cursors at the same revision, drops empty ones, and returns the rest sorted.
+   */
+  #mergeCursors(): readonly HistoryCursor[] {
+    const sorted = [...this.#catchingUp].sort(
       (a, b) => a.next - b.next || b.watchers.size - a.watchers.size,
     );
     const kept: HistoryCursor[] = [];
@@ -208,7 +209,7 @@ export class NamespaceFeed {
       if (cursor.watchers.size > 0) {
         kept.push(cursor);
       } else {
-        this.#late.delete(cursor);
+        this.#catchingUp.delete(cursor);
       }
     }
     return kept;

@@ -64,7 +64,7 @@ type Done = Extract<NamespaceOutcome, { type: "done" }>;
 const confirmed = { isConfirmed: true } as const;
 const sweepPollMs = 100;
 
-/** A namespace as its clients use it: checks their rights, and divides their requests. */
+/** Implements `Namespace`: checks permissions, and turns requests into commands and queries. */
 export class OpenNamespace implements Namespace {
   readonly name: string;
   readonly shard: ShardId;
@@ -141,8 +141,8 @@ export class OpenNamespace implements Namespace {
       const reading = readingOf(context, explain);
       try {
         const answer = await reading.run(() => new AnswerBuilder(reading, verdict).to(request));
-        this.#noteRanges(answer);
-        return this.#noteWrite(answer);
+        this.#reportRangeDeletions(answer);
+        return this.#recordWrite(answer);
       } catch (cause) {
         throw explain(cause);
       }
@@ -150,8 +150,8 @@ export class OpenNamespace implements Namespace {
   }
 
   /**
-   * Waits for the rows of a long deletion, so that the client's next request need not. The deletion
-   * is certain, so this leaves a third of the time for the answer, and never rejects.
+   * Waits until a large deletion has removed its rows, so the client's next request does not block.
+   * It is already committed, so this never rejects, and leaves a third of the time to answer.
    */
   async #awaitRows({ revision }: RequestTrace, context: RequestContext): Promise<void> {
     const deadlineMs = (this.#options.clock() + 2 * context.deadlineMs) / 3;
@@ -161,17 +161,17 @@ export class OpenNamespace implements Namespace {
       .catch(() => {});
   }
 
-  #noteRanges(answer: KeyAnswer<LongList>): void {
+  #reportRangeDeletions(answer: KeyAnswer<LongList>): void {
     if (answer.type === "txn") {
-      answer.answers.forEach((each) => this.#noteRanges(each));
+      answer.answers.forEach((each) => this.#reportRangeDeletions(each));
     } else if (answer.type === "delete" && answer.deleted > 1) {
       this.#onRangeDeleted(answer.deleted);
     }
   }
 
   async compact(revision: number, isPhysical: boolean, call: Call): Promise<AtRevision> {
-    const done = await this.#command({ type: "compact", revision }, call);
-    this.#compacted.note(revision);
+    const done = await this.#execute({ type: "compact", revision }, call);
+    this.#compacted.record(revision);
     return isPhysical
       ? this.swept(call).catch((error) =>
           Promise.reject(afterWrite("the revision is compacted", error)),
@@ -205,7 +205,7 @@ export class OpenNamespace implements Namespace {
       ttlSeconds: Math.max(ttlSeconds, namespaceLimits.ttlSecondsMin),
     };
     const command = { type: "grant", ...lease, quotaBytes: this.#record().quotaBytes } as const;
-    return { ...lease, revision: (await this.#command(command, call)).revision };
+    return { ...lease, revision: (await this.#execute(command, call)).revision };
   }
 
   async revoke(id: bigint, call: Call): Promise<AtRevision> {
@@ -221,7 +221,7 @@ export class OpenNamespace implements Namespace {
       );
       rule = keys.length === 0 ? anyKey : forKeys;
     }
-    return this.#command(command, call, rule);
+    return this.#execute(command, call, rule);
   }
 
   renew(id: bigint, call: Call): Promise<Renewed> {
@@ -231,7 +231,7 @@ export class OpenNamespace implements Namespace {
       const inMemory = hasFeature(this.#options.featureLevel(), "leader_renewals")
         ? await this.#renewals.renew(id, context, call.timeoutMs)
         : null;
-      return this.#noteWrite(
+      return this.#recordWrite(
         inMemory ?? (await this.#shard.send<"done">(command, context, this.#admitting(rule))),
       );
     });
@@ -326,12 +326,12 @@ export class OpenNamespace implements Namespace {
     }
   }
 
-  #noteWrite<Answer extends AtRevision>(answer: Answer): Answer {
-    this.#written.note(answer.revision);
+  #recordWrite<Answer extends AtRevision>(answer: Answer): Answer {
+    this.#written.record(answer.revision);
     return answer;
   }
 
-  /** Lets an unconfirmed read see the writes through this node, as on a member of etcd. */
+  /** Lets serializable reads see the writes made through this node, as on a member of etcd. */
   #freshness(isConfirmed: boolean): RequiredState {
     return (isConfirmed ? null : this.#written.get()) ?? { isConfirmed };
   }
@@ -356,13 +356,13 @@ export class OpenNamespace implements Namespace {
       : { revision, grantedSeconds, remainingSeconds: Math.floor(remainingMs / 1000), keys };
   }
 
-  #command(
+  #execute(
     command: NamespaceCommand,
     call: Call,
     rule: OperationRule = this.#rights.ruleOfCommand(command),
   ): Promise<Done> {
     return this.#withRule(rule, call, async (context) =>
-      this.#noteWrite(await this.#shard.send<"done">(command, context, this.#admitting(rule))),
+      this.#recordWrite(await this.#shard.send<"done">(command, context, this.#admitting(rule))),
     );
   }
 
@@ -393,7 +393,7 @@ export class OpenNamespace implements Namespace {
   }
 }
 
-/** Returns whether a sweep has overtaken a long read whose client has named no revision. */
+/** Returns whether a compaction removed the snapshot of a long read at the latest revision. */
 function isOvertaken(request: KeyRequest, error: unknown): boolean {
   const isOfPast = partsOf(request).some((it) => it.type === "range" && it.revision !== 0);
   return !isOfPast && error instanceof Refused && error.reason === "compacted";
@@ -403,7 +403,7 @@ function overtaken(): ServiceError {
   return new ServiceError("value_replaced", "a compaction has overtaken this read; send it again");
 }
 
-/** Time after a write in which a replica that lacks it waits, before it answers without it. */
+/** How long after a write a serializable read waits for the replica to apply that write. */
 const ownWriteMs = 1000;
 
 /**
@@ -425,7 +425,7 @@ export class RecentRevision {
     return waitMs > 0 ? { revisionMin: this.#revision, waitMs } : null;
   }
 
-  note(revision: number): void {
+  record(revision: number): void {
     const nowMs = this.#clock();
     if (revision > this.#revision || nowMs >= this.#endMs) {
       this.#revision = revision;
@@ -440,7 +440,7 @@ interface Renewed {
   readonly ttlSeconds: number;
 }
 
-/** Renewals that go to the leader together. */
+/** Lease renewals that are sent to the leader in one query. */
 interface Batch {
   readonly ids: bigint[];
   readonly answer: Promise<AnswerTo<"renew">>;

@@ -23,7 +23,7 @@ export interface ReadPoint extends RequiredState {
   readonly at: HistoryPosition | null;
 }
 
-/** The keys of a page that pass the filters, and the place at which the page begins. */
+/** The keys of a page that match the filters, and the key at which the page begins. */
 interface Found {
   readonly start: Uint8Array;
   readonly kvs: readonly KeyValue[];
@@ -41,7 +41,7 @@ export function plainRange({ start, end }: NamespaceRange): RangeRequest {
   return { type: "range", start, end, ...options, ...filters, ...order, ...rest };
 }
 
-/** Reads a range page by page, at the moment of its first page, in a bounded amount of memory. */
+/** Reads a range page by page in bounded memory. All pages see the snapshot of the first one. */
 export class RangeRead implements RereadablePages {
   readBytes = 0;
   readonly #reading: AnswerPageReader;
@@ -49,7 +49,7 @@ export class RangeRead implements RereadablePages {
   readonly #hasFilter: boolean;
   /** Number of keys to find. One more than the limit tells whether more follow. */
   readonly #wanted: number;
-  #moment: ReadPoint;
+  #readPoint: ReadPoint;
   #first: Pick<Page, "at" | "revision" | "count"> | null = null;
   /** Number of keys before `#rest`, which is the first key that has not been read yet. */
   #seen = 0;
@@ -58,11 +58,11 @@ export class RangeRead implements RereadablePages {
   /** Whether a sort leaves the values out, and reads each one only when its key is returned. */
   #omitsValues = false;
 
-  constructor(reading: AnswerPageReader, request: RangeRequest, moment: ReadPoint) {
+  constructor(reading: AnswerPageReader, request: RangeRequest, readPoint: ReadPoint) {
     const { modRevisionMin, modRevisionMax, createRevisionMin, createRevisionMax } = request;
     this.#reading = reading;
     this.#request = request;
-    this.#moment = moment;
+    this.#readPoint = readPoint;
     this.#rest = request.start;
     this.#hasFilter = modRevisionMin + modRevisionMax + createRevisionMin + createRevisionMax !== 0;
     this.#wanted = request.countOnly ? 0 : request.limit > 0 ? request.limit + 1 : Infinity;
@@ -94,7 +94,7 @@ export class RangeRead implements RereadablePages {
     if (order === null) {
       return this.#scan(this.#request, this.#wanted);
     }
-    return this.#request.sortTarget === "key" ? this.#backwards() : this.#sorted(order);
+    return this.#request.sortTarget === "key" ? this.#scanBackwards() : this.#scanSorted(order);
   }
 
   /** Reads in the order of the keys, until `wanted` of them have passed the filters. */
@@ -103,9 +103,9 @@ export class RangeRead implements RereadablePages {
     for (let start: Uint8Array | null = range.start; start !== null;) {
       const limit = this.#hasFilter && wanted > 0 ? Infinity : wanted;
       const skipsValues = this.#omitsValues || (keysOnly && sortTarget !== "value");
-      const page: Page = await this.#page(start, range.end, limit, skipsValues);
+      const page: Page = await this.#readPage(start, range.end, limit, skipsValues);
       const kvs = this.#hasFilter
-        ? page.kvs.filter((kv) => rightsMonitor(this.#request, kv))
+        ? page.kvs.filter((kv) => matchesFilters(this.#request, kv))
         : page.kvs;
       yield { start, kvs };
       wanted -= kvs.length;
@@ -113,8 +113,8 @@ export class RangeRead implements RereadablePages {
     }
   }
 
-  /** A shard reads only forwards. So this notes where the pages begin, and reads them again. */
-  async *#backwards(): AsyncGenerator<Pick<Found, "kvs">> {
+  /** A shard scans only forwards, so record where each page begins, and reread them in reverse. */
+  async *#scanBackwards(): AsyncGenerator<Pick<Found, "kvs">> {
     const starts: Uint8Array[] = [];
     let last: readonly KeyValue[] = [];
     for await (const { start, kvs } of this.#scan(this.#request, Infinity)) {
@@ -136,8 +136,8 @@ export class RangeRead implements RereadablePages {
     }
   }
 
-  /** Reads the range once for each part of the result that fits into the memory for a sort. */
-  async *#sorted(order: VersionOrder): AsyncGenerator<Pick<Found, "kvs">> {
+  /** Sorts in bounded memory: each pass scans the whole range and keeps the next window of keys. */
+  async *#scanSorted(order: VersionOrder): AsyncGenerator<Pick<Found, "kvs">> {
     const { sortOrder, sortTarget } = this.#request;
     // Without an order or a filter, etcd sorts only the first keys, even by another target.
     const candidates = sortOrder !== "none" || this.#hasFilter ? Infinity : this.#wanted;
@@ -163,7 +163,9 @@ export class RangeRead implements RereadablePages {
     let kvs: KeyValue[] = [];
     let bytes = 0;
     for (const kv of sorted) {
-      const page = this.#omitsValues ? await this.#page(kv.key, keyAfter(kv.key), 1, false) : null;
+      const page = this.#omitsValues
+        ? await this.#readPage(kv.key, keyAfter(kv.key), 1, false)
+        : null;
       for (const whole of page?.kvs ?? [kv]) {
         kvs.push(whole);
         bytes += bytesOfVersion(whole);
@@ -178,15 +180,15 @@ export class RangeRead implements RereadablePages {
   }
 
   /**
-   * The shard knows only the present count. For the past, this corrects it by the changes since
-   * then, or counts the remaining keys if they are fewer.
+   * Counts the keys in the range. The shard knows only the current count. For a past revision, this
+   * subtracts the net growth since then, or scans the remaining keys if that is cheaper.
    */
   async #count(): Promise<number> {
     const { start, end } = this.#request;
     const first = this.#first;
     if (first === null || first.revision - first.at.revision > first.count) {
       while (this.#rest !== null) {
-        await this.#page(this.#rest, end, Infinity, true);
+        await this.#readPage(this.#rest, end, Infinity, true);
       }
       return this.#seen;
     }
@@ -201,7 +203,7 @@ export class RangeRead implements RereadablePages {
     return count;
   }
 
-  async #page(
+  async #readPage(
     start: Uint8Array,
     end: Uint8Array | null,
     limit: number,
@@ -210,15 +212,15 @@ export class RangeRead implements RereadablePages {
     if (this.#first !== null) {
       await this.#reading.pause();
     }
-    const { at, revisionMin = 0 } = this.#moment;
+    const { at, revisionMin = 0 } = this.#readPoint;
     const { revision } = this.#request;
     const query = { type: "page", start, end, at, revision, limit, keysOnly } as const;
-    const page = await this.#reading.ask(query, this.#moment);
+    const page = await this.#reading.ask(query, this.#readPoint);
     // The replica that a recovery has revived may lack revisions that the read has seen.
     if (at !== null && page.revision - revisionMin > jumpMin / 2) {
       const { compacted } = await this.#reading.ask(
         { type: "status" },
-        { ...this.#moment, revisionMin: page.revision },
+        { ...this.#readPoint, revisionMin: page.revision },
       );
       if (compacted > revisionMin) {
         throw new Refused("compacted");
@@ -226,7 +228,7 @@ export class RangeRead implements RereadablePages {
     }
     if (this.#first === null) {
       this.#first = { at: page.at, revision: page.revision, count: page.count };
-      this.#moment = { at: page.at, revisionMin: page.revision };
+      this.#readPoint = { at: page.at, revisionMin: page.revision };
     }
     if (start === this.#rest) {
       this.#seen += page.kvs.length;
@@ -239,7 +241,7 @@ export class RangeRead implements RereadablePages {
   }
 }
 
-function rightsMonitor(request: RangeRequest, { modRevision, createRevision }: KeyValue): boolean {
+function matchesFilters(request: RangeRequest, { modRevision, createRevision }: KeyValue): boolean {
   const isWithin = (value: number, min: number, max: number): boolean =>
     value >= min && (max === 0 || value <= max);
   return (

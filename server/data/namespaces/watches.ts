@@ -40,7 +40,7 @@ export interface WatchesOptions extends EventSource {
 interface Watcher extends FeedWatcher {
   readonly id: bigint;
   readonly watch: NamespaceWatch;
-  /** The compaction at its creation. A later one counts only when its sweep begins. */
+  /** The compacted revision when the watch began. Later compactions count once they remove data. */
   readonly compacted: number;
   isQuiet: boolean;
 }
@@ -50,8 +50,8 @@ const progressMs = 5000;
 const watcherBytes = 768;
 
 /**
- * The watches of one stream. A watch takes events from the feed while its client has room.
- * Otherwise it keeps only its position, and returns to the feed later. So little queues up.
+ * The watches of one client stream, with backpressure. While the client keeps up, each watch takes
+ * events from the feed. Otherwise it is parked with only its position, and catches up later.
  */
 export class StreamWatches implements WatchSet {
   readonly #options: WatchesOptions;
@@ -59,21 +59,21 @@ export class StreamWatches implements WatchSet {
   readonly #call: Call;
   readonly #outbox: StreamOutbox;
   readonly #watchers = new Map<bigint, Watcher>();
-  /** The watches that have not caught up, and those of them that wait for room. */
+  /** The watches that have not caught up, and those of them that wait for the client to read. */
   readonly #behind = new Set<Watcher>();
   readonly #parked = new Set<Watcher>();
-  /** The watches with `wantsProgress`. */
-  readonly #notified = new Set<Watcher>();
+  /** The watches that have asked for periodic progress messages. */
+  readonly #periodic = new Set<Watcher>();
   /** The watches that start at a future revision, which no progress message has reached yet. */
   readonly #early = new Set<Watcher>();
   readonly #grant: MonitoredGrant;
   readonly #memory: WaitingPart;
   #timer: Timer;
   /** The latest status of the namespace, which new watches can share. */
-  #asked: { readonly status: NamespaceStatus; readonly isConfirmed: boolean } | null = null;
+  #cachedStatus: { readonly status: NamespaceStatus; readonly isConfirmed: boolean } | null = null;
   /** The revision that a requested progress message must reach. */
   #awaited: number | null = null;
-  /** The revision below which a progress message would set the client back. */
+  /** The lowest revision for a progress message, so that progress never goes backwards. */
   #progressMin = 0;
   /** The highest revision of the namespace that this stream has seen. */
   #revision = 0;
@@ -99,7 +99,7 @@ export class StreamWatches implements WatchSet {
     );
     this.#grant = options.rightsMonitor.begin(call.principal, rule.check);
     this.#grant.lost.addEventListener("abort", () => this.#fail(this.#grant.lost.reason));
-    this.#timer = options.timers.after(progressMs, () => this.#tellQuiet());
+    this.#timer = options.timers.after(progressMs, () => this.#notifyIdleWatches());
   }
 
   get room(): Promise<void> | null {
@@ -113,7 +113,7 @@ export class StreamWatches implements WatchSet {
   async add(id: bigint, watch: NamespaceWatch, isPipelined = false): Promise<void> {
     const { feed, rights, withRule } = this.#options;
     const { start, end, startRevision, wantPrevious } = watch;
-    this.#asked = isPipelined ? this.#asked : null;
+    this.#cachedStatus = isPipelined ? this.#cachedStatus : null;
     await this.#reserve(bytesOf(watch));
     const rule = rights.rule("watch", () => needsOfWatch(watch));
     const status = await withRule(rule, () => this.#status(startRevision === 0));
@@ -136,11 +136,11 @@ export class StreamWatches implements WatchSet {
       cursor: null,
       isQuiet: true,
       take: (offer) => this.#take(watcher, offer),
-      arrive: () => this.#arrive(watcher),
+      arrive: () => this.#markCaughtUp(watcher),
       expire: (swept, present) => this.#expire(watcher, swept, present),
       fail: this.#fail,
     };
-    this.#enter(watcher, revision);
+    this.#register(watcher, revision);
     this.#post({ type: "created", id, revision });
     if (compacted > watcher.next) {
       this.#expire(watcher, compacted, revision);
@@ -172,14 +172,14 @@ export class StreamWatches implements WatchSet {
   close(): void {
     this.#isClosed = true;
     this.#awaited = null;
-    this.#options.feed.setAlarm(this.#tellProgress, null);
+    this.#options.feed.setAlarm(this.#sendProgress, null);
     this.#outbox.close();
     this.#watchers.forEach((watcher) => this.#remove(watcher));
     this.#timer.cancel();
     this.#grant.end();
   }
 
-  /** Waits for the memory of a new watch. The client keeps the most that it has needed. */
+  /** Reserves memory for a new watch. The reservation stays at its peak until the stream closes. */
   async #reserve(bytes: number): Promise<void> {
     const missing = this.#bytes.now + bytes - this.#bytes.held;
     if (missing > 0) {
@@ -189,16 +189,16 @@ export class StreamWatches implements WatchSet {
   }
 
   async #status(isConfirmed: boolean): Promise<NamespaceStatus> {
-    if (this.#asked === null || (isConfirmed && !this.#asked.isConfirmed)) {
-      this.#asked = { status: await this.#options.status(isConfirmed), isConfirmed };
+    if (this.#cachedStatus === null || (isConfirmed && !this.#cachedStatus.isConfirmed)) {
+      this.#cachedStatus = { status: await this.#options.status(isConfirmed), isConfirmed };
     }
-    if (this.#asked.status.isLoading) {
+    if (this.#cachedStatus.status.isLoading) {
       throw new Refused("loading");
     }
-    return this.#asked.status;
+    return this.#cachedStatus.status;
   }
 
-  /** Requests that arrive during a question share the next one. */
+  /** Reads the current revision for a progress request. Requests during a read share the next. */
   async #askForProgress(): Promise<void> {
     const progress = this.#progress;
     for (progress.isAsking = true; progress.isWanted && !this.#isClosed;) {
@@ -206,12 +206,12 @@ export class StreamWatches implements WatchSet {
       // Like etcd, stay silent if there is no answer now. Clients ask again.
       const status = await this.#options.status(true).catch(() => null);
       this.#awaited = status?.revision ?? this.#awaited;
-      this.#tellProgress();
+      this.#sendProgress();
     }
     progress.isAsking = false;
   }
 
-  readonly #tellProgress = (): void => {
+  readonly #sendProgress = (): void => {
     const { feed } = this.#options;
     const awaited = this.#awaited;
     if (awaited === null || this.room !== null || this.#behind.size > 0) {
@@ -220,11 +220,11 @@ export class StreamWatches implements WatchSet {
     const needed = Math.max(awaited, this.#progressMin);
     const revision = this.#watchers.size === 0 ? needed : feed.revision;
     if (revision < needed) {
-      return feed.setAlarm(this.#tellProgress, needed);
+      return feed.setAlarm(this.#sendProgress, needed);
     }
     for (const watcher of this.#early) {
       if (watcher.watch.startRevision > revision) {
-        return feed.setAlarm(this.#tellProgress, watcher.watch.startRevision);
+        return feed.setAlarm(this.#sendProgress, watcher.watch.startRevision);
       }
       this.#early.delete(watcher);
     }
@@ -233,21 +233,21 @@ export class StreamWatches implements WatchSet {
     this.#post({ type: "progress", id: null, revision });
   };
 
-  /** Calls `tellProgress` once, after the feed has finished its present step. */
-  #planProgress(): void {
+  /** Calls `sendProgress` once, after the feed has finished its current step. */
+  #scheduleProgress(): void {
     if (this.#awaited !== null && !this.#progress.isPlanned) {
       this.#progress.isPlanned = true;
       queueMicrotask(() => {
         this.#progress.isPlanned = false;
-        this.#tellProgress();
+        this.#sendProgress();
       });
     }
   }
 
-  #tellQuiet(): void {
-    this.#timer = this.#options.timers.after(progressMs, () => this.#tellQuiet());
+  #notifyIdleWatches(): void {
+    this.#timer = this.#options.timers.after(progressMs, () => this.#notifyIdleWatches());
     const hasRoom = this.room === null;
-    for (const watcher of this.#notified) {
+    for (const watcher of this.#periodic) {
       const revision = Math.max(watcher.next - 1, this.#options.feed.revision);
       const isCurrent = !this.#behind.has(watcher) && revision >= watcher.watch.startRevision;
       if (hasRoom && watcher.isQuiet && isCurrent) {
@@ -276,7 +276,7 @@ export class StreamWatches implements WatchSet {
     const { id } = watcher;
     if ("span" in offer) {
       const { span, revision } = offer;
-      this.#noteEvents(watcher, span.from.revision, revision);
+      this.#recordEvents(watcher, span.from.revision, revision);
       return { type: "large", id, revision, read: () => this.#readLarge(watcher, span) };
     }
     const { revision, next } = offer.revisions;
@@ -284,11 +284,11 @@ export class StreamWatches implements WatchSet {
     if (events.length === 0) {
       return null;
     }
-    this.#noteEvents(watcher, next - 1, revision);
+    this.#recordEvents(watcher, next - 1, revision);
     return { type: "events", id, events, revision };
   }
 
-  #noteEvents(watcher: Watcher, last: number, revision: number): void {
+  #recordEvents(watcher: Watcher, last: number, revision: number): void {
     watcher.isQuiet = false;
     this.#progressMin = Math.max(this.#progressMin, last);
     this.#revision = Math.max(this.#revision, revision);
@@ -303,9 +303,9 @@ export class StreamWatches implements WatchSet {
     }
   }
 
-  /** Returns the watches that have waited for room to the feed. */
+  /** Resumes the parked watches, once the client can take messages again. */
   async #resume(): Promise<void> {
-    this.#planProgress();
+    this.#scheduleProgress();
     if (this.#parked.size > 0) {
       await this.#call.nextSlice();
       this.#parked.forEach((watcher) => this.#options.feed.resume(watcher));
@@ -313,9 +313,9 @@ export class StreamWatches implements WatchSet {
     }
   }
 
-  #arrive(watcher: Watcher): void {
+  #markCaughtUp(watcher: Watcher): void {
     this.#behind.delete(watcher);
-    this.#planProgress();
+    this.#scheduleProgress();
   }
 
   #expire(watcher: Watcher, compacted: number, revision: number): void {
@@ -328,7 +328,7 @@ export class StreamWatches implements WatchSet {
     this.#outbox.post(() => message);
   }
 
-  #enter(watcher: Watcher, revision: number): void {
+  #register(watcher: Watcher, revision: number): void {
     const { watch } = watcher;
     this.#watchers.set(watcher.id, watcher);
     this.#behind.add(watcher);
@@ -340,16 +340,16 @@ export class StreamWatches implements WatchSet {
       this.#progressMin = Math.max(this.#progressMin, watch.startRevision || revision);
     }
     if (watch.wantsProgress) {
-      this.#notified.add(watcher);
+      this.#periodic.add(watcher);
     }
   }
 
   #remove(watcher: Watcher): void {
     if (this.#watchers.delete(watcher.id)) {
       this.#options.feed.leave(watcher);
-      [this.#behind, this.#parked, this.#notified, this.#early].forEach((it) => it.delete(watcher));
+      [this.#behind, this.#parked, this.#periodic, this.#early].forEach((it) => it.delete(watcher));
       this.#bytes.now -= bytesOf(watcher);
-      this.#planProgress();
+      this.#scheduleProgress();
     }
   }
 
@@ -365,7 +365,7 @@ function bytesOf({ start, end }: Pick<NamespaceWatch, "start" | "end">): number 
   return watcherBytes + 2 * (start.length + (end?.length ?? 0));
 }
 
-/** Returns the events from a revision on, as a watch wants them. */
+/** Filters events by revision and type, and strips previous values that the watch must not get. */
 function selected(
   { watch, compacted }: Watcher,
   first: number,

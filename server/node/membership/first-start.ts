@@ -59,10 +59,7 @@ export class FirstStart {
     return true;
   }
 
-  /**
-   * Returns the founding that a crash has interrupted, or null. After the crash, the data directory
-   * has replicas but no cluster id.
-   */
+  /** Returns a founding that a crash interrupted, leaving replicas but no cluster id, or null. */
   #interrupted(): ClusterEntry | null {
     const { accepted } = this.founding;
     const map = accepted && mapOf(accepted);

@@ -23,9 +23,8 @@ interface JoinRequestsOptions extends Pick<NodeEnv, "log" | "clock"> {
 }
 
 /**
- * Time within which a newly recorded instance should connect. Until then, it does not count as
- * lost. Without this time, two new processes with the same node id could replace each other for
- * ever.
+ * Grace period in which a newly admitted instance does not count as lost, although it has not
+ * connected. Otherwise two new processes with one node id could replace each other forever.
  */
 const arrivalMs = 5_000;
 /** Maximum number of nodes for which this node remembers why they were refused. */
@@ -60,7 +59,7 @@ export class JoinRequests {
     this.#failures = new LastingFailures(options);
   }
 
-  /** Notes which instances are new. Must be called with each new cluster map. */
+  /** Records which instances are new. Must be called with each new cluster map. */
   follow(map: ClusterMap): void {
     const nowMs = this.#options.clock();
     const known = new Set(this.#map?.nodes.map(({ instanceId }) => instanceId));

@@ -43,14 +43,11 @@ export interface JoinerOptions extends Pick<NodeEnv, "log" | "clock"> {
 }
 
 /**
- * Time after which an obstacle that remains ends the process. It must exceed the time for which a
+ * Timeout after which a persistent obstacle ends the process. It must exceed the time for which a
  * peer still counts as connected after a power failure.
  */
 const giveUpMs = 20_000;
-/**
- * Time for which a node waits for the other founders without logging it. Nodes that start together
- * need a moment to find each other.
- */
+/** Delay before missing founders are logged. Nodes that start together need a moment to meet. */
 const quietMs = 3000;
 /** Time after which a cluster that has neither admitted nor refused this node causes a warning. */
 const admissionMs = 10_000;
@@ -93,7 +90,7 @@ export class Joiner {
     this.#startedMs = options.clock();
   }
 
-  /** The nodes whose silence keeps this node from founding a cluster. */
+  /** The unreachable nodes that prevent this node from founding a cluster. */
   get absentFounders(): readonly string[] {
     return this.#absentFounders;
   }
@@ -105,7 +102,7 @@ export class Joiner {
   async enter(): Promise<ClusterEntry | null> {
     const { isStopped, pause } = this.#options;
     while (!isStopped()) {
-      const entry = await this.#round();
+      const entry = await this.#runRound();
       if (entry !== null) {
         return entry;
       }
@@ -114,14 +111,14 @@ export class Joiner {
     return null;
   }
 
-  async #round(): Promise<ClusterEntry | null> {
+  async #runRound(): Promise<ClusterEntry | null> {
     const { founding, others } = this.#options;
     const responses = await this.#askAll();
     const members = responses.filter(({ hello }) => hello.clusterId !== null);
     const isFounding = members.length === 0 && this.#options.joins.length === 0;
     this.#absentFounders = isFounding ? [...this.#missing.keys()].sort() : [];
     if (members.length > 0) {
-      return (await this.#asFounder(members)) ?? this.#asMember(members);
+      return (await this.#joinAsFounder(members)) ?? this.#joinAsMember(members);
     }
     this.#obstacle = null;
     this.#reportAbsent(responses);
@@ -176,11 +173,8 @@ export class Joiner {
     return null;
   }
 
-  /**
-   * Tries to start as a founder of the cluster that other nodes have begun. Returns null if this
-   * directory did not help to found that cluster.
-   */
-  async #asFounder(members: readonly HelloResponse[]): Promise<ClusterEntry | null> {
+  /** Joins as a founder of the cluster that others have begun. Returns null if it is not one. */
+  async #joinAsFounder(members: readonly HelloResponse[]): Promise<ClusterEntry | null> {
     const { founding, own } = this.#options;
     const present = founding.accepted;
     const map = present && mapOf(present);
@@ -211,7 +205,7 @@ export class Joiner {
    * Tries to join an existing cluster. Its map must record this instance, so this node first asks
    * to be added, or to replace the recorded instance.
    */
-  #asMember(members: readonly HelloResponse[]): ClusterEntry | null {
+  #joinAsMember(members: readonly HelloResponse[]): ClusterEntry | null {
     const { nodeId, instanceId } = this.#options.own();
     const informed = members.filter(({ record }) => record !== null);
     const [newest] = informed.sort((a, b) => (b.record?.epoch ?? 0) - (a.record?.epoch ?? 0));
@@ -231,7 +225,7 @@ export class Joiner {
       return this.#waitOrGiveUp(`cluster ${clusterId} does not add this node: ${tooOld}`);
     }
     if (record.instanceId === null) {
-      return this.#asNewcomer(informed, clusterId, hello.nodeId);
+      return this.#joinAsNewNode(informed, clusterId, hello.nodeId);
     }
     const isAlive = informed.some(
       (member) => member.record?.instanceId === record.instanceId && member.record.isConnected,
@@ -267,7 +261,7 @@ export class Joiner {
   }
 
   /** Handles a cluster map that does not contain this node. With `--join`, the cluster adds it. */
-  #asNewcomer(members: readonly HelloResponse[], clusterId: string, member: NodeId): null {
+  #joinAsNewNode(members: readonly HelloResponse[], clusterId: string, member: NodeId): null {
     const { own, joins } = this.#options;
     const { nodeId } = own();
     const [objection] = members.flatMap((each) => each.objection ?? []);

@@ -58,10 +58,7 @@ export class MapUpdater {
     this.#refusals = new LastingFailures(options);
   }
 
-  /**
-   * Updates the cluster map if it is out of date. Call this periodically: a failed update is
-   * logged, and the next call retries it.
-   */
+  /** Updates the cluster map if it is stale. Call periodically: the next call retries a failure. */
   check(): void {
     const command = this.#isBusy ? null : this.#nextCommand();
     if (command === null) {

@@ -31,7 +31,7 @@ import { MembershipRefusal } from "./refusal.ts";
 import { reasonToStopInMap } from "./reasons-to-stop.ts";
 
 const helloTimeoutMs = 1000;
-/** A busy node must not count as away, so a census waits longer. */
+/** A census has a longer timeout, so that a busy node does not count as unreachable. */
 const censusTimeoutMs = 3000;
 
 /**
@@ -88,8 +88,9 @@ export class Member {
       ...shared,
     });
     const reconfigurations = () => meta.reconfigurations;
-    const copies = { taker: this.#makeTaker(), map, reconfigurations, log, clock };
-    const onArrival = (id: NodeId, isNewNode: boolean): void => this.#arrived(id, isNewNode);
+    const copies = { taker: this.#newCensusTaker(), map, reconfigurations, log, clock };
+    const onArrival = (id: NodeId, isNewNode: boolean): void =>
+      this.#announceArrival(id, isNewNode);
     this.#joinRequests = new JoinRequests({ ...copies, meta, isConnected, onArrival });
     this.diagnosis = new Diagnosis(core, copies.taker);
     this.#mapUpdater = new MapUpdater({
@@ -104,7 +105,9 @@ export class Member {
       ownLevel: config.featureLevel,
       peers: () => transport.status(),
     });
-    signals.on("map", (newer) => this.#follow(newer)).on("heard", (peer) => this.split.heard(peer));
+    signals
+      .on("map", (newer) => this.#applyMap(newer))
+      .on("heard", (peer) => this.split.heard(peer));
     core.majorities.emptyVoters = (shard) => this.diagnosis.emptyVoters(shard);
     core.majorities.isOldCopy = (id) => this.oldCopy.waits(id);
   }
@@ -118,10 +121,10 @@ export class Member {
 
   /** Asks the nodes which complete replicas they have now. */
   takeCensus(map: ClusterMap): Promise<Census> {
-    return this.#makeTaker().take(map);
+    return this.#newCensusTaker().take(map);
   }
 
-  #makeTaker(): CensusTaker {
+  #newCensusTaker(): CensusTaker {
     const { config, transport, clock } = this.#node;
     return new CensusTaker(clock, (node) => {
       const request = { hello: this.hello(), proposal: null, replaces: null, joins: null };
@@ -140,7 +143,7 @@ export class Member {
     return (isConnected ? this.#advertised.get(id) : undefined) ?? peerAddress;
   }
 
-  #arrived(id: NodeId, isNewNode: boolean): void {
+  #announceArrival(id: NodeId, isNewNode: boolean): void {
     const how = isNewNode ? "has joined the cluster" : "has replaced its lost data directory";
     this.#node.events.onEvent?.({ kind: "node_joined", nodeId: id, detail: `${id} ${how}` });
   }
@@ -159,7 +162,7 @@ export class Member {
     return this.#firstStart.run();
   }
 
-  /** The nodes whose silence keeps this node from founding a cluster. */
+  /** The unreachable nodes that prevent this node from founding a cluster. */
   get absentFounders(): readonly string[] {
     return this.#firstStart.absentFounders;
   }
@@ -199,7 +202,7 @@ export class Member {
     const { founding } = this.#firstStart;
     const objection = request.proposal && (await founding.consider(request.proposal));
     this.#joinRequests.consider(request);
-    const isMember = this.#heardFrom(request.hello);
+    const isMember = this.#recordHello(request.hello);
     const stamp = isMember ? request.promise : undefined;
     const hasPromised = stamp !== undefined && (await this.oldCopy.promise(stamp));
     const { map } = this.#core.meta;
@@ -233,7 +236,7 @@ export class Member {
    * Handles the hello of a node that this node may not know, because its map is old or lost.
    * Returns false if that node cannot be trusted as a member.
    */
-  #heardFrom(peer: Hello): boolean {
+  #recordHello(peer: Hello): boolean {
     const { clusterId, nodeId } = this.#node.home.identity;
     // A second process with the id of a connected peer may belong to a clone of the cluster.
     const isDouble =
@@ -259,7 +262,7 @@ export class Member {
   }
 
   /** Stops the node if a new cluster map does not allow it to run. */
-  #follow(map: ClusterMap): void {
+  #applyMap(map: ClusterMap): void {
     const { home, log, events } = this.#node;
     this.#joinRequests.follow(map);
     const from = this.#featureLevel;
@@ -271,7 +274,7 @@ export class Member {
       events.onEvent?.({ kind: "feature_level_raised", detail });
     }
     const refusal =
-      reasonToStopInMap(this.hello(), home.identity.admittedEpoch, map) ?? this.#wrongRole(map);
+      reasonToStopInMap(this.hello(), home.identity.admittedEpoch, map) ?? this.#checkRole(map);
     if (refusal !== null) {
       events.onFatal(refusal);
     } else if (map.featureLevel > home.identity.featureLevel) {
@@ -283,11 +286,8 @@ export class Member {
     }
   }
 
-  /**
-   * Compares `--role` with the first map that records this node. Later maps do not count, because a
-   * recovery may make a running reader a voter.
-   */
-  #wrongRole(map: ClusterMap): MembershipRefusal | null {
+  /** Checks `--role` against the first map only, since a recovery may promote a running reader. */
+  #checkRole(map: ClusterMap): MembershipRefusal | null {
     const own = this.hello();
     const record = map.nodes.find(({ instanceId }) => instanceId === own.instanceId);
     if (record === undefined || this.#isRoleChecked) {

@@ -55,10 +55,7 @@ export class MembershipChecker {
   #rotation = 0;
   /** The address at which each node has last answered. */
   readonly #answered = new Map<NodeId, string>();
-  /**
-   * Time since which peers are connected to another process with a copy of this node's data
-   * directory. Null if there is no such process.
-   */
+  /** Since when peers have been connected to a clone of this node, or null if there is none. */
   #copySinceMs: number | null = null;
 
   constructor(options: MembershipCheckerOptions) {
@@ -86,8 +83,7 @@ export class MembershipChecker {
     const tooLate = Promise.withResolvers<void>();
     const timer = this.#options.timers.after(startMs, tooLate.resolve);
     const asking = this.#askPeers();
-    // Prevents an unhandled rejection when the check fails only after `startMs`. `check` repeats it
-    // later.
+    // Avoid an unhandled rejection if this fails after the timeout. `check` will repeat it.
     asking.catch(() => {});
     await Promise.race([asking, tooLate.promise]).finally(() => timer.cancel());
     this.#refuseCopy();
@@ -161,7 +157,7 @@ export class MembershipChecker {
     this.#copySinceMs = hasFoundCopy ? this.#copySinceMs : null;
     this.#refuseCopy();
     if (responses.some((response) => response !== null && split.bansThisNode(response))) {
-      // A connected peer may know that this side has gone on working.
+      // Before accepting the ban, ask connected peers whether this side of the split is active.
       const rest = new Set(
         peers.map(([, address]) => address).filter((each) => !targets.has(each)),
       );
@@ -207,8 +203,8 @@ export class MembershipChecker {
 }
 
 /**
- * Returns the addresses of the nodes in the first answer, which has the newest map. Each answer has
- * the present addresses of only some nodes, so one that `map` lacks is preferred.
+ * Returns the address of each node in the first answer, which has the newest map. Prefers an
+ * address that differs from `map`, because not every peer knows yet that a node has moved.
  */
 function addressesIn(
   answers: readonly HelloResponse[],

@@ -1,7 +1,4 @@
-/**
- * Thrown when this node must not take part in its cluster. The process then exits with the message,
- * which says why and what to do.
- */
+/** Thrown when this node must not take part in its cluster. The process exits with the message. */
 export class MembershipRefusal extends Error {
   override readonly name = "Refusal";
   /**

@@ -101,12 +101,12 @@ test("a follower shows its clients what they have just done through it", async (
 test("a node forgets a revision that a recovery may have taken back", () => {
   let nowMs = 0;
   const recent = new RecentRevision(() => nowMs);
-  recent.note(1e15);
+  recent.record(1e15);
   nowMs = 400;
-  recent.note(1e15 - 1);
+  recent.record(1e15 - 1);
   assert.deepEqual(recent.get(), { revisionMin: 1e15, waitMs: 600 });
   nowMs = 1000;
   assert.equal(recent.get(), null);
-  recent.note(1e9);
+  recent.record(1e9);
   assert.deepEqual(recent.get(), { revisionMin: 1e9, waitMs: 1000 });
 });

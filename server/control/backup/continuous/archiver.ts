@@ -40,8 +40,8 @@ export interface ArchiverOptions extends Pick<PromotionCheckerOptions, "close"> 
 
 /** Interval at which the other nodes ask for the report, and the first pause after a failure. */
 const askMs = 1000;
-/** Each new chain costs a base, so gaps that follow each other cause growing pauses. */
-const gapPauseMsMax = 10 * 60_000;
+/** Maximum backoff after repeated gaps. Each gap starts a new chain, which costs a full backup. */
+const gapBackoffMsMax = 10 * 60_000;
 /** The longest time for which a replaced large value is kept so that a segment can store it. */
 const holdMsMax = 3_600_000;
 /** The longest wait of a stopping node for its last segment, and the pause between two polls. */
@@ -60,18 +60,18 @@ export class Archiver implements ContinuousBackup {
   /** Exists together with the writer. */
   #checker: PromotionChecker | null = null;
   #round: Task<void> | null = null;
-  /** No round begins while one hangs, because a dead mount would use up the database's threads. */
+  /** Prevents a new round while one hangs: a dead mount would exhaust the I/O thread pool. */
   #isBusy = false;
   /** Whether the next request to the writer asks for a round at once. */
   #wantsRound = false;
   #dueMs = -Infinity;
   #marks: ArchiveMarks = { revision: 0, namespaces: [] };
-  /** The moments of `ArchiveReport`, on this node's clock. */
+  /** The local times up to which all changes are stored, and up to which they are restorable. */
   #storedMs = -Infinity;
   #pointMs = -Infinity;
-  /** Whether that point is still known to be restorable. */
+  /** Whether the state at `#pointMs` is still known to be restorable. */
   #hasPoint = false;
-  /** The time of day minus the monotonic time, at the start of the last round. */
+  /** Wall clock minus monotonic clock at the start of the last round, to detect clock jumps. */
   #offsetMs = 0;
   #obstacle: string | null = null;
   #failures = 0;
@@ -167,13 +167,13 @@ export class Archiver implements ContinuousBackup {
     }
     const result = this.#round?.poll(env.config.backupTimeout);
     if (result?.type === "failed") {
-      this.#afterFailure(result.reason);
+      this.#recordFailure(result.reason);
     }
     this.#round = result ? null : this.#round;
     if (this.#writer !== null && awaitsFinal(meta.closure)) {
       this.expedite();
     }
-    // Changes between a jump of the clock and the next round cannot be dated.
+    // Start a round at once after a clock jump, because changes until then get no reliable time.
     const hasJumped = Math.abs(env.wallClock() - env.clock() - this.#offsetMs) > jumpMs;
     const isDue = env.clock() >= this.#dueMs || (this.#writer === null && this.hold !== null);
     if (isDue && this.#writer === null) {
@@ -225,8 +225,8 @@ export class Archiver implements ContinuousBackup {
   }
 
   /**
-   * Waits some seconds at most until the chain has all changes acknowledged before the call. Every
-   * node that stops does so, and thus keeps the majority that the last segment needs.
+   * Waits a few seconds at most for the chain to store all changes acknowledged before the call.
+   * Every stopping node does this, which preserves the majority that the last segment needs.
    */
   async finish(deadlineMs: number): Promise<void> {
     const { clock, timers, log } = this.#core.env;
@@ -288,7 +288,7 @@ export class Archiver implements ContinuousBackup {
     );
   }
 
-  /** Makes the next round or request due now, but keeps the pause after a failure or a gap. */
+  /** Makes the next round or request due now, unless it is backing off after a failure or a gap. */
   expedite(): void {
     this.#wantsRound = this.#writer === null;
     if (this.#writer === null || this.#obstacle === null) {
@@ -296,7 +296,7 @@ export class Archiver implements ContinuousBackup {
     }
   }
 
-  /** Gives up the segment that this node is writing. */
+  /** Cancels the round and the promotion check that are in progress. */
   stop(): void {
     this.#round?.cancel("this node no longer holds the chain");
     this.#round = null;
@@ -315,13 +315,13 @@ export class Archiver implements ContinuousBackup {
       try {
         await checker?.beforeRound();
         if (isReplaced(this.#core.meta)) {
-          // Further signs of life would make this history a rival of its successor's.
+          // Further heartbeats would make this cluster look alive beside its promoted standby.
           this.#obstacle = "a promotion has closed this cluster";
           return;
         }
         await writer.advance(work);
         checker?.afterRound(startedMs);
-        this.#afterSuccess(writer, startedMs);
+        this.#recordSuccess(writer, startedMs);
         this.#failures = 0;
         if (writer.damage !== null && damage === null) {
           this.#announce(`continuous backup is damaged, and takes a new base: ${writer.damage}`);
@@ -333,13 +333,13 @@ export class Archiver implements ContinuousBackup {
       } catch (error) {
         // A chain that has ended is no longer inspected.
         this.#hasPoint &&= !(error instanceof Gap);
-        return error instanceof Gap ? this.#afterGap(error) : Promise.reject(error);
+        return error instanceof Gap ? this.#recordGap(error) : Promise.reject(error);
       }
     });
     void this.#round.returned.then(() => (this.#isBusy = false));
   }
 
-  #afterSuccess({ last, isRestorable }: ChainWriter, atMs: number): void {
+  #recordSuccess({ last, isRestorable }: ChainWriter, atMs: number): void {
     if (last !== null) {
       this.#recordStored(
         { revision: last.manifest.revision, namespaces: last.state.namespaces },
@@ -363,7 +363,7 @@ export class Archiver implements ContinuousBackup {
     onEvent({ kind: "backup_gap", detail, nodeId });
   }
 
-  #afterFailure(reason: string): void {
+  #recordFailure(reason: string): void {
     const { clock, config, log } = this.#core.env;
     // An election or an arc move fails one round now and then.
     log[++this.#failures === 3 ? "warn" : "debug"](
@@ -375,13 +375,13 @@ export class Archiver implements ContinuousBackup {
     this.#obstacle = reason;
   }
 
-  #afterGap({ message: reason, isFork }: Gap): void {
+  #recordGap({ message: reason, isFork }: Gap): void {
     const { clock, config, log, onEvent, nodeId } = this.#core.env;
     const { count, pauseMs, atMs } = this.#gaps;
     const intervalMs = config.backupSegmentInterval;
     // Until a copy has reserved its own branch, an undo would read the one that it has left.
     const isRepeated = !isFork && clock() - atMs < 2 * pauseMs + 6 * intervalMs;
-    const nextMs = isRepeated ? Math.min(gapPauseMsMax, Math.max(intervalMs, 2 * pauseMs)) : 0;
+    const nextMs = isRepeated ? Math.min(gapBackoffMsMax, Math.max(intervalMs, 2 * pauseMs)) : 0;
     this.#gaps = { count: count + 1, pauseMs: nextMs, atMs: clock() };
     this.#dueMs = clock() + nextMs;
     this.#obstacle = `it has a gap: ${reason}`;

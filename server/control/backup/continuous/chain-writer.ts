@@ -1,9 +1,9 @@
 /**
- * One round of continuous backup. The writer finds the end of the chain in the target, observes all
- * shards, and stores a segment with the changes since that end. If nothing has changed, it stores
- * only a sign of life. It continues a chain only if the cluster has reserved the last segment
- * itself, and if no change since is lost. Otherwise it throws a `Gap`, and the next round begins a
- * new chain.
+ * One round of continuous backup. A chain is a gapless series of segments (files of changes) that
+ * continues a base (a full backup). The writer finds the chain's end in the target, and appends the
+ * changes since then, or only a heartbeat ("sign of life") if there are none. If changes were lost,
+ * or another cluster wrote the last segment, it throws a `Gap`, and the next round begins a new
+ * chain.
  */
 import { basename } from "node:path";
 import { hasFeature } from "../../../../cluster/feature-level.ts";
@@ -47,20 +47,20 @@ import {
   isClosedForWrites,
 } from "../../../../storage/commands/closure.ts";
 
-/** Number of changes from which a chain wants a new base, unless the last one has more keys. */
+/** A new base is due once the changes exceed both this number and the keys of the last base. */
 const changesPerBaseMin = 4_000_000;
-/** An inspection takes some dozen requests, so only one of so many rounds has one. */
+/** Verifying that the chain is restorable (an "inspection") costs dozens of requests. */
 const roundsPerInspection = 3;
 /**
- * The requests that an idle cluster may spend on checks of its target: at first, and per round.
- * With the two that each round needs, they are fewer than 20,000 a day at the default interval.
+ * A token bucket for an idle cluster's reads of the target: its initial size, and refill per round.
+ * With the two requests of each round, the total stays below 20,000 a day at the default interval.
  */
 const idleReads = { first: 600, perRound: 0.235 };
-/** Number of bases from which a lineage forgets the deleted ones, and at which it forgets any. */
+/** A lineage drops deleted bases once it lists `tidy` of them, and live ones above `max`. */
 const namedBases = { tidy: 32, max: 400 };
 const marksMax = 32;
 
-/** The backups in the ledger that the target has. The cluster's state descends from them. */
+/** This cluster's latest backups, as the meta shard records them, if they exist in the target. */
 interface OwnBackups {
   /** Identifies these entries of the ledger, so that a change of them is noticed. */
   readonly ledgerKey: string;
@@ -68,8 +68,8 @@ interface OwnBackups {
   readonly manual: BaseBackup | null;
 }
 
-/** Returns whether a sign of life would seem older than the last one. It then needs a segment. */
-function isSetBack(
+/** Returns whether the wall clock went back. A heartbeat would look stale, so a segment is due. */
+function isClockBehind(
   { manifest: { lineage } }: StoredSegment,
   { takenAtMs }: ObservedCluster,
 ): boolean {
@@ -92,12 +92,12 @@ export class ChainWriter {
   /** The gap that has ended the chain, until the next one has begun. */
   #gap: Gap | null = null;
   #backups: OwnBackups | null = null;
-  /** The base from which an inspection has reached the end of the chain. */
+  /** The base with which the last inspection found the chain restorable. */
   #confirmed: BaseBackup | null = null;
   #lost: readonly number[] | null = null;
   /** The rounds since the last inspection, and those of them that have checked the target. */
   #rounds = { all: 0, checked: 0 };
-  /** The part of `idleReads` that is unused since the last change. */
+  /** The tokens left in the `idleReads` bucket. Any change in the cluster refills it. */
   #readBudget = idleReads.first;
   /** The monotonic time at which the last span ends. Null if another writer has ended it. */
   #spanEndMs: number | null = null;
@@ -115,12 +115,12 @@ export class ChainWriter {
     return this.#last;
   }
 
-  /** Whether the target has been seen to restore the end of the chain. */
+  /** Whether an inspection has confirmed that the end of the chain can be restored. */
   get isRestorable(): boolean {
     return this.#last !== null && this.#confirmed !== null;
   }
 
-  /** Whether the cluster has been idle for so long that it saves requests. */
+  /** Whether the cluster has been idle long enough to exhaust its budget of reads. */
   get isIdle(): boolean {
     return this.#readBudget <= 0;
   }
@@ -143,10 +143,10 @@ export class ChainWriter {
   /** The last scheduled backup, if the chain continues it. */
   get #base(): BaseBackup | null {
     const base = this.#backups?.scheduled ?? null;
-    return this.damage === null && this.#fits(base) ? base : null;
+    return this.damage === null && this.#isContinuedByChain(base) ? base : null;
   }
 
-  #fits(base: BaseBackup | null): base is BaseBackup {
+  #isContinuedByChain(base: BaseBackup | null): base is BaseBackup {
     return (base?.manifest.lowest_revision ?? -1) >= (this.#last?.state.firstRevision ?? Infinity);
   }
 
@@ -204,7 +204,7 @@ export class ChainWriter {
   async #tryIdleRound(work: Work): Promise<boolean> {
     const last = this.#last;
     const isCurrent = this.#confirmed !== null && this.#backups?.ledgerKey === this.#ledgerKey;
-    if (last === null || !isCurrent || !this.#maySign(last)) {
+    if (last === null || !isCurrent || !this.#mayOmitSegment(last)) {
       return false;
     }
     // A clone may have continued the chain.
@@ -213,31 +213,30 @@ export class ChainWriter {
     }
     const observed = await observeCluster(this.#core, this.#feeds, work.signal);
     const isIdle = gapAfter(last, observed) === null && isUnchanged(last, observed);
-    if (!isIdle || isSetBack(last, observed)) {
+    if (!isIdle || isClockBehind(last, observed)) {
       return false;
     }
     await this.#storeSignOfLife(last, observed, work);
     return true;
   }
 
-  /** Returns whether a round without changes needs no segment. */
-  #maySign({ manifest: { lineage } }: StoredSegment): boolean {
+  #mayOmitSegment({ manifest: { lineage } }: StoredSegment): boolean {
     const { closure } = this.#core.meta;
-    // Locks change without a trace in the feeds, so those of an undone switchover are out of date.
+    // The feeds do not record locks, so those stored for a cancelled switchover may be stale.
     if (lineage?.locks !== undefined && (!isClosedForWrites(closure) || awaitsFinal(closure))) {
       return false;
     }
     return this.#signs.works && (!this.#hasLineages || lineage !== undefined);
   }
 
-  /** Notes in the target that the cluster still has the state of its last segment. */
+  /** Stores a heartbeat, which says that the cluster still has the state of its last segment. */
   async #storeSignOfLife(
     last: StoredSegment,
     observed: ObservedCluster,
     work: Work,
   ): Promise<void> {
     const before = this.#hasLineages ? last.manifest.lineage : undefined;
-    const lineage = before && this.#afterRound(before, last.number, observed);
+    const lineage = before && this.#extendLineage(before, last.number, observed);
     this.#last = { ...last, manifest: { ...last.manifest, ...(lineage && { lineage }) } };
     this.#spanEndMs = observed.clockMs;
     if (lineage !== undefined) {
@@ -294,9 +293,8 @@ export class ChainWriter {
   }
 
   /**
-   * Resolves to whether the cluster is as its last segment has shown it.
-   *
-   * @param isEnding whether a switchover had closed all shards before the call, and awaits its end
+   * Stores a segment or a heartbeat. Resolves to whether the cluster was unchanged. `isEnding`
+   * means that a switchover has closed all shards, and waits for its final segment.
    */
   async #extend(work: Work, isEnding: boolean): Promise<boolean> {
     const last = this.#last;
@@ -308,13 +306,13 @@ export class ChainWriter {
     const { closure } = this.#core.meta;
     // A standby opens only at the final segment, because a later one may be that of a clone.
     if (last !== null && closure?.phase === "closed" && closure.final !== null) {
-      if (this.#maySign(last)) {
+      if (this.#mayOmitSegment(last)) {
         await this.#storeSignOfLife(last, observed, work);
       }
       return true;
     }
     const { scheduled = null, manual = null } = this.#backups ?? {};
-    const bases = [scheduled, manual].filter((base) => this.#fits(base));
+    const bases = [scheduled, manual].filter((base) => this.#isContinuedByChain(base));
     const before = this.#hasLineages ? await this.#lineageSoFar(work) : null;
     const isNew = ({ manifest }: BaseBackup): boolean =>
       manifest.revision >= (last?.manifest.revision ?? 0) ||
@@ -323,26 +321,26 @@ export class ChainWriter {
     // Without a prepared part, nothing can change a lock of a closed cluster.
     const hasLocks = isIdle && isEnding && (await holdsLocks(this.#core, observed, work.signal));
     // A segment follows each base, so that the target shows that the chain continues it.
-    const needsSegment = !isIdle || hasLocks || isSetBack(last, observed) || bases.some(isNew);
-    if (!needsSegment && this.#maySign(last)) {
+    const needsSegment = !isIdle || hasLocks || isClockBehind(last, observed) || bases.some(isNew);
+    if (!needsSegment && this.#mayOmitSegment(last)) {
       await this.#storeSignOfLife(last, observed, work);
       return true;
     }
     const place = this.#nextPlace();
-    const lineage = before && this.#afterRound(before, place.number, observed);
-    const next = before && lineage && (await this.#forSegment(before, lineage, bases, work));
+    const lineage = before && this.#extendLineage(before, place.number, observed);
+    const next = before && lineage && (await this.#stampLineage(before, lineage, bases, work));
     const takenAtMs = lineage?.spans.at(-1)?.until_ms ?? observed.takenAtMs;
     const content = { place, observed: { ...observed, takenAtMs }, lineage: next, hasLocks };
     await this.#write(content, bases, work);
     this.#spanEndMs = observed.clockMs;
-    // A new segment says all that the sign would say.
+    // A failed heartbeat does no harm here, because the new segment has the same information.
     if (lineage !== null && this.#last !== null) {
       await this.#signs.sign(this.#last, work).catch(() => {});
     }
     return isIdle;
   }
 
-  /** A new chain never gets the name of one that has vanished. */
+  /** Returns the next segment's position. A new chain never reuses the number of a deleted one. */
   #nextPlace(): SegmentPosition {
     const last = this.#last;
     const newest = Math.max(this.#newestChain ?? 0, this.#ancestry?.ancestor?.chain ?? 0);
@@ -384,7 +382,7 @@ export class ChainWriter {
     };
   }
 
-  #afterRound(
+  #extendLineage(
     before: Lineage,
     segment: number,
     { takenAtMs, clockMs, map }: ObservedCluster,
@@ -405,7 +403,7 @@ export class ChainWriter {
   }
 
   /** Adds the stamp and the bases of a new segment to the lineage of this round. */
-  async #forSegment(
+  async #stampLineage(
     before: Lineage,
     lineage: Lineage,
     bases: readonly BaseBackup[],
@@ -438,7 +436,7 @@ export class ChainWriter {
   ): Promise<void> {
     const { place, lineage } = content;
     const last = this.#last;
-    // A new chain lies above all others and all backups, so revisions put even branches in order.
+    // Start a new chain above all known revisions, so that revisions order even forked histories.
     const known = [
       ...(last ? [] : [this.#ancestry?.revision ?? 0, await this.#store.highestBackup(work)]),
       ...bases.map((it) => it.manifest.revision),
@@ -447,7 +445,7 @@ export class ChainWriter {
     const plan = { ...content, last, baseRevision, above: Math.max(0, ...known) };
     const writer = new SegmentWriter(this.#core, this.#feeds, plan, work);
     await writer.close();
-    // The reservation follows the close, so a copy that has it has all changes of the segment.
+    // Reserve after closing the revision: a clone that has the reservation then has all changes.
     if (lineage !== null) {
       await this.#reserve({ ...place, branch: lineage.branch, stamp: lineage.stamp });
     }
@@ -481,7 +479,7 @@ export class ChainWriter {
     }
   }
 
-  /** Confirms that the target restores the end of the chain. */
+  /** Verifies that the end of the chain is restorable: in every round until it is, then rarely. */
   async #inspect(work: Work): Promise<void> {
     const last = this.#last;
     const base = this.#base;

@@ -1,7 +1,8 @@
 /**
- * The writer checks the target for the record of a promotion at each interval, and before the first
- * round after an absence. It judges each record once, stores the verdict in the ledger, and only
- * then closes the cluster. So another writer completes the work if this one dies.
+ * Prevents split brain after a failover. A promoted standby leaves a record in the backup target.
+ * The source looks for one at each interval, and first of all after an absence (it was down, or cut
+ * off from the target). If the promotion happened during an absence, the source closes. The verdict
+ * is stored in the meta shard first, so another node can finish the closing if this one dies.
  */
 import { messageOf } from "../../../../cluster/errors.ts";
 import { hasFeature } from "../../../../cluster/feature-level.ts";
@@ -32,15 +33,15 @@ export interface PromotionCheckerOptions {
   readonly store: TargetPromotions;
   readonly contact: TargetContact;
   readonly writer: Pick<ChainWriter, "isIdle" | "spendRead" | "last">;
-  /** Lets `contact` learn what the other nodes know. */
+  /** Asks the other nodes when they last reached the target, and updates `contact`. */
   readonly askOthers: () => Promise<void>;
-  /** Closes the cluster, unless its closure has got another number. */
+  /** Closes the cluster, unless another closure has begun since the verdict. */
   readonly close: (promotion: KnownPromotion) => Promise<unknown>;
 }
 
-/** Number of intervals between two checks of an idle cluster. Its rounds keep the contact. */
+/** An idle cluster checks only once in this many intervals. Its rounds still prove contact. */
 const idleIntervals = 30;
-/** The time by which such a round may be late, and the pause after a failed check. */
+/** How late a round may be before a check replaces it, and the first backoff after a failure. */
 const lateMs = 1500;
 const retryMs = 500;
 /** The time for which a promoted cluster tries to store its record, and its longest pause. */
@@ -57,14 +58,14 @@ export class PromotionChecker {
   readonly #core: NodeCore;
   readonly #options: PromotionCheckerOptions;
   #task: Task<void> | null = null;
-  /** No check begins while one hangs, because a dead mount would use up the database's threads. */
+  /** The running check. Only one runs at a time: a dead mount would exhaust the I/O thread pool. */
   #check: Promise<void> | null = null;
   #checkedMs = -Infinity;
   /** The start of the first check, and whether one has ended. */
   #first = { sinceMs: Infinity, isOver: false };
   #retry = { atMs: -Infinity, failures: 0 };
   #hasAsked = false;
-  /** The last sign of life that this node has stored while the cluster was not away. */
+  /** The last heartbeat that this node stored while the cluster had contact with the target. */
   #ownSign: SignOfLife | null = null;
   #warned = "";
   #ownRecord = { run: "", dueMs: -Infinity, pauseMs: 0 };
@@ -74,7 +75,7 @@ export class PromotionChecker {
     this.#options = options;
   }
 
-  /** Whether the cluster is back, and a check that has just begun may still close it. */
+  /** Whether clients must wait, because the first check after an absence may close the cluster. */
   get isChecking(): boolean {
     const { sinceMs, isOver } = this.#first;
     const isSlow = this.#core.env.clock() - sinceMs >= holdMs;
@@ -92,7 +93,7 @@ export class PromotionChecker {
       (contact.contactAgeMs >= intervalMs + lateMs && contact.isServing) ||
       this.#isClosingDue;
     if (isDue && clock() >= this.#retry.atMs) {
-      this.#begin().catch(() => {});
+      this.#startCheck().catch(() => {});
     }
   }
 
@@ -105,10 +106,10 @@ export class PromotionChecker {
     this.#task?.cancel("this node no longer holds the chain");
   }
 
-  /** Must precede each round, because a new sign of life would hide an absence. */
+  /** Checks for a promotion after an absence, before a new heartbeat can hide that absence. */
   async beforeRound(): Promise<void> {
     if (this.#options.contact.isAway || this.#isClosingDue) {
-      await this.#begin();
+      await this.#startCheck();
     }
   }
 
@@ -133,7 +134,7 @@ export class PromotionChecker {
     return promotionsOf(this.#core).findLast(isDue);
   }
 
-  #begin(): Promise<void> {
+  #startCheck(): Promise<void> {
     const { clock, config } = this.#core.env;
     if (this.#check !== null) {
       return this.#check;
@@ -240,7 +241,7 @@ export class PromotionChecker {
       const { verdict } = judgePromotion(record, { ...history, ownSign: this.#ownSign });
       const { id, successor_id: successorId, revision } = record;
       const promotion = { id, successorId, revision, verdict, closing: closure?.number ?? 0 };
-      await this.#change({ type: "promotion", promotion });
+      await this.#proposeChange({ type: "promotion", promotion });
       if (verdict !== "settled") {
         const result = verdict === "away" ? "This one was away, and closes" : "This one stays open";
         const doubt = record.isProven ? "" : ", because the record lacks its key";
@@ -248,11 +249,11 @@ export class PromotionChecker {
       }
     }
     if (absence !== null && isBack) {
-      await this.#change({ type: "absence", absence });
+      await this.#proposeChange({ type: "absence", absence });
     }
   }
 
-  async #change(change: PromotionChange): Promise<void> {
+  async #proposeChange(change: PromotionChange): Promise<void> {
     const { meta } = this.#core;
     const outcome = await meta.propose({ type: "backup", ifStep: 0, change });
     // A deputy may not have applied the change yet.

@@ -29,7 +29,7 @@ export interface SegmentPlan {
   readonly place: SegmentPosition;
   readonly last: StoredSegment | null;
   readonly observed: ObservedCluster;
-  /** It does not count the changes of this segment yet. */
+  /** The lineage so far, without the changes of this segment. */
   readonly lineage: Lineage | null;
   /** The revision of the newest base, and one that the segment must exceed. */
   readonly baseRevision: number;
@@ -41,7 +41,10 @@ export interface SegmentPlan {
 const requestMs = 5000;
 const pollMs = 20;
 
-/** Writes one segment: closes a revision on all data shards, and copies the changes up to it. */
+/**
+ * Writes one segment. It closes a revision on all data shards, so that no later change gets that
+ * revision or a lower one. This gives a consistent cut, up to which it copies the changes.
+ */
 export class SegmentWriter {
   readonly #core: NodeCore;
   readonly #feeds: FeedSource;
@@ -64,10 +67,12 @@ export class SegmentWriter {
     this.#revision = Revision(Math.max(...revisions, ...known) + 1);
   }
 
-  /** Resolves when all shards have made all changes of the segment. Must precede `write`. */
+  /**
+   * Closes the revision, and waits until all changes up to it are applied. Must precede `write`.
+   */
   async close(): Promise<void> {
     const { observed } = this.#plan;
-    await eachShard(observed.shards, ({ id, lastMove = 0 }) => this.#close(id, lastMove));
+    await eachShard(observed.shards, ({ id, lastMove = 0 }) => this.#closeShard(id, lastMove));
   }
 
   /** Rejects with a `Gap` if a change cannot be read any more. */
@@ -83,8 +88,7 @@ export class SegmentWriter {
     return { ...place, manifest, state: this.#state() };
   }
 
-  /** Resolves when the shard has made all its changes up to the revision. */
-  async #close(shard: ShardId, lastMove: number): Promise<void> {
+  async #closeShard(shard: ShardId, lastMove: number): Promise<void> {
     const { env, router } = this.#core;
     const revision = this.#revision;
     const { signal } = this.#work;
@@ -92,7 +96,7 @@ export class SegmentWriter {
     await router.executeShard(shard, { type: "revision_close", revision }, context);
     for (;;) {
       const state = await this.#feeds.stateOf(shard, signal);
-      // A shard that this map does not ask may have got keys, and may make changes below it.
+      // Keys may have moved to a shard that is not being closed, and could still change there.
       if (state.lastMove !== lastMove) {
         throw new Error(`keys of shard ${shard} are moving`);
       }

@@ -64,16 +64,16 @@ export interface Inspection {
   readonly lost: readonly number[];
 }
 
-/** Each inspection reads some files completely: this number, and this many bytes on average. */
+/** Scrubbing budget of one inspection: the maximum number of files, and the average bytes. */
 const scrubFiles = 8;
 const scrubBytes = 2 * 1024 * 1024;
-/** A larger backup or segment is read in parts, of which none exceeds this either. */
+/** A larger backup or segment is scrubbed in parts, each of at most this size. */
 const scrubBytesMax = 64 * 1024 * 1024;
-/** Size of these parts, and the number of them that is not exceeded: half a day by default. */
+/** Minimum size and maximum number of those parts. By default, 1440 inspections take half a day. */
 const parts = { bytesMin: 4 * 1024 * 1024, countMax: 1440 };
 const lostMax = 16;
 
-/** The part of a target that continuous backup of one cluster uses. */
+/** Reads, appends to and verifies one cluster's backup chains in a target (directory or bucket). */
 export class TargetArchive {
   /** Number of requests so far that have read from the target. */
   reads = 0;
@@ -82,7 +82,7 @@ export class TargetArchive {
   readonly #key: BackupKey | null;
   readonly #keys: readonly BackupKey[];
   readonly #clusterId: string;
-  /** The next segment to read, or 0 for the base, and the next one after which to list. */
+  /** The scrub's progress: the next segment to read (0 is the base), and where to list next. */
   #scrub = { subject: "", next: 0, listed: 0, creditBytes: 0 };
   /** The large segments that wait to be read in parts, in order. The number 0 is the base. */
   readonly #large = new Map<number, { readonly check: GradualCheck; readonly bytes: number }>();
@@ -100,10 +100,7 @@ export class TargetArchive {
     return (await this.#chains(work)).at(-1)?.number ?? 0;
   }
 
-  /**
-   * Returns the ends of the cluster's chains, oldest first. It leaves out a chain that the target
-   * refuses, unless `onRefused` throws.
-   */
+  /** Returns each chain's end, oldest first. Skips forbidden chains, unless `onRefused` throws. */
   async ends(
     work: Work,
     onRefused: (chain: number, refusal: BackupError) => void = () => {},
@@ -184,7 +181,7 @@ export class TargetArchive {
     return Math.max(0, ...own.map(({ manifest }) => manifest?.revision ?? 0));
   }
 
-  /** Returns the marks of the ends of the histories, except for those that are refused. */
+  /** Returns a fingerprint of the last segment of each readable history in the target. */
   async marks({ signal }: Work): Promise<string[]> {
     const onRefused = ({ cluster }: Chain, problem: BackupError): void => {
       if (this.#clusterId.startsWith(cluster) && isOutage(problem)) {
@@ -195,7 +192,9 @@ export class TargetArchive {
     return histories.flatMap((history) => headOf(history) ?? []).map(headFingerprint);
   }
 
-  /** Returns what a lineage would say about the segments of a chain that have none. */
+  /**
+   * Reconstructs the bases and time spans of a chain whose segments were written without lineage.
+   */
   async adopt(last: StoredSegment, { signal }: Work): Promise<Pick<Lineage, "bases" | "spans">> {
     const { chains } = await scanArchive(this.#parent, { signal, cluster: this.#clusterId });
     const stretches = chains.find(({ chain }) => chain.number === last.chain)?.stretches ?? [];
@@ -208,9 +207,8 @@ export class TargetArchive {
   }
 
   /**
-   * Surveys a chain as a restore does. Successive calls also read all that its end needs.
-   *
-   * @param weight the number of inspections for which this one reads
+   * Checks that a chain has no holes, as a restore would, and scrubs some files. Successive calls
+   * cover all files that its end needs. `weight` scales the scrubbing budget.
    */
   async inspect(
     last: StoredSegment,
@@ -232,13 +230,13 @@ export class TargetArchive {
     const lost = [...problems.keys()].sort((a, b) => a - b);
     const cause = problems.get(lost.at(-1) ?? 0) ?? refusal?.message;
     const found = stretch
-      ? ((await this.#readSome(stretch, base, weight, work)) ??
-        (await this.#readPart(weight, work)))
+      ? ((await this.#scrubNextFiles(stretch, base, weight, work)) ??
+        (await this.#scrubLargePart(weight, work)))
       : { problem: cause ?? "segments after its base are gone", lost: [] };
     return { problem: found.problem, lost: [...lost, ...found.lost].slice(-lostMax) };
   }
 
-  async #readSome(
+  async #scrubNextFiles(
     stretch: Stretch,
     base: BaseBackup,
     weight: number,
@@ -280,7 +278,7 @@ export class TargetArchive {
   }
 
   /** Reads the next part of a large base or segment. */
-  async #readPart(weight: number, { signal, onProgress }: Work): Promise<Inspection> {
+  async #scrubLargePart(weight: number, { signal, onProgress }: Work): Promise<Inspection> {
     const [[number, large] = [0, null]] = this.#large;
     if (large === null) {
       return { problem: null, lost: [] };
@@ -321,12 +319,12 @@ export class TargetArchive {
   }
 }
 
-/** Returns whether a failure says nothing about its file. */
+/** Returns whether the target itself has failed, so that the file may well be intact. */
 function isOutage(error: BackupError): boolean {
   return error.code === "target" && !isRefusedFile(error);
 }
 
-/** Returns what a problem of a segment, or of the base as 0, means. A refused one is not lost. */
+/** Converts a problem of a segment (0 is the base). A forbidden file does not count as lost. */
 function inspectionOf(number: number, problem: BackupError): Inspection {
   if (isOutage(problem)) {
     throw problem;

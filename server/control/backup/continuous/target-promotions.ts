@@ -36,9 +36,7 @@ export class TargetPromotions {
     this.#clusterId = clusterId;
   }
 
-  /**
-   * Resolves to the cluster's record, or null if it is absent or unusable. Rejects in an outage.
-   */
+  /** Resolves to null if the record is absent or unusable. Rejects if the target is unreachable. */
   async read(
     { signal }: Work,
     onUnusable: (problem: BackupError) => void,

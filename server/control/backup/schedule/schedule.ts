@@ -45,21 +45,21 @@ export interface ScheduleOptions extends EarlyBackupsOptions {
   readonly wallClock: () => number;
 }
 
-/** A node acts only after it has followed the meta shard for this time. */
+/** A node acts only after this much continuous contact with the meta shard. */
 const settleMs = 3000;
-/** Time for which the other nodes leave a due backup to the preferred node. */
+/** Head start of the preferred node: the others wait this long before they take a due backup. */
 const headStartMs = 3000;
 const renewMs = 10_000;
-/** A lease that is not renewed for this time has failed. */
+/** A lease expires if it is not renewed for this long, and its backup counts as failed. */
 export const leaseMs = 60_000;
 const retryMs = { first: 10_000, max: 15 * 60_000 };
 /** Minimum time between two commands for the same step of the ledger. */
 const repeatMs = 1000;
 
 /**
- * Takes a backup at each interval, together with the other nodes. A node takes a backup only when
- * the ledger shows its lease. Each tick compares the ledger with the work of this node and sends
- * the command that is missing, so lost commands and lost answers need no special care.
+ * Takes scheduled backups. The nodes coordinate through the ledger, the meta shard's record of
+ * backups: a node takes one only while the ledger shows its lease. Each tick reconciles the ledger
+ * with this node's work and proposes what is missing, so lost messages need no special handling.
  */
 export class Schedule {
   readonly #options: ScheduleOptions;
@@ -67,10 +67,7 @@ export class Schedule {
   readonly #sharing: SharingCheck;
   #taking: { readonly attempt: BackupAttempt; readonly task: Task<RecordedBackup> } | null = null;
   #deleting: Task<void> | null = null;
-  /**
-   * Number of tasks that have not returned. A node begins no attempt while one hangs, because calls
-   * to a dead mount would use up the threads that the database needs.
-   */
+  /** Running tasks. None starts while one hangs: a dead mount would exhaust the I/O thread pool. */
   #tasks = 0;
   #isProposing = false;
   #proposed = { step: -1, atMs: 0 };
@@ -82,7 +79,7 @@ export class Schedule {
     this.#sharing = new SharingCheck(options, (run) => this.#start(run));
   }
 
-  /** Makes the next step, if one is due. Must be called with each tick. */
+  /** Proposes the next change of the ledger, if one is due. Must be called with each tick. */
   tick(ledger: BackupLedger): void {
     if (this.#isStopped) {
       return;
@@ -97,7 +94,7 @@ export class Schedule {
     }
   }
 
-  /** Gives up the work of this node, and tells the other nodes, so that they need not wait. */
+  /** Cancels this node's work and releases its lease, so that others need not await its expiry. */
   async stop(ledger: BackupLedger): Promise<void> {
     this.#isStopped = true;
     this.#deleting?.cancel("the node was stopped");
@@ -145,7 +142,7 @@ export class Schedule {
       }
       return result.type === "done"
         ? { type: "verified", backup: result.value }
-        : this.#failed(result.reason);
+        : this.#failureOf(result.reason);
     }
     const deleted = this.#deleting?.poll(timeoutMs);
     if (observer.inContactMs < settleMs) {
@@ -153,18 +150,18 @@ export class Schedule {
     }
     if (running !== null) {
       if (running.node === nodeId) {
-        return this.#failed("the node was stopped");
+        return this.#failureOf("the node was stopped");
       }
       const isSilent = observer.unchangedMs >= leaseMs;
-      return isSilent ? this.#failed("the node does not answer", running.node) : null;
+      return isSilent ? this.#failureOf("the node does not answer", running.node) : null;
     }
     if (deleted?.type === "failed") {
       this.#deleting = null;
-      return this.#failed(`old backups could not be deleted: ${deleted.reason}`);
+      return this.#failureOf(`old backups could not be deleted: ${deleted.reason}`);
     }
     const stall = this.#tasks > 0 ? this.#early.stall() : null;
     if (stall !== null) {
-      return this.#failed(`the target could not be read: ${stall}`);
+      return this.#failureOf(`the target could not be read: ${stall}`);
     }
     if (this.#isDue(ledger)) {
       return this.#takeLease(ledger);
@@ -172,7 +169,7 @@ export class Schedule {
     const { scheduled, failuresInRow } = ledger;
     const isForeign = scheduled !== null && scheduled.node !== nodeId && failuresInRow === 0;
     const problem = isForeign && this.#tasks === 0 ? this.#sharing.problemOf(scheduled) : null;
-    return problem === null ? null : this.#failed(problem);
+    return problem === null ? null : this.#failureOf(problem);
   }
 
   /**
@@ -209,7 +206,7 @@ export class Schedule {
     return { type: "claim", attempt: { name, node, incarnation, atMs } };
   }
 
-  #failed(reason: string, node = this.#options.nodeId): BackupChange {
+  #failureOf(reason: string, node = this.#options.nodeId): BackupChange {
     return {
       type: "failed",
       failure: { node, atMs: Math.round(this.#options.wallClock()), reason },
@@ -300,7 +297,7 @@ export class Schedule {
     const old = expired(own, { clusterId, newest, failedNames: ledger.failedNames, keep });
     for (const name of old.filter((each) => !needed.includes(each))) {
       work.signal.throwIfAborted();
-      // One backup that cannot be deleted must not keep all others.
+      // Continue after a failure, so that one undeletable backup does not block retention.
       await store.delete(name, work).then(
         () => log.info({ target: store.targetOf(name) }, "deleted an old backup"),
         (error: unknown) => errors.push(error),
