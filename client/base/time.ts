@@ -181,11 +181,10 @@ export function limit(ms: number, signals: readonly AbortSignal[]): Limit {
   });
   const listeners = signals.map((signal) => {
     const abort = (): void => controller.abort(signal.reason);
-    signal.addEventListener("abort", abort);
     if (signal.aborted) {
       abort();
     }
-    return () => signal.removeEventListener("abort", abort);
+    return onAbort(signal, abort);
   });
   return {
     signal: controller.signal,

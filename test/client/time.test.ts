@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
+import { getEventListeners } from "node:events";
 import { test } from "node:test";
-import { after, now } from "../../client/base/time.ts";
+import { after, limit, now } from "../../client/base/time.ts";
 
 const wait = (ms: number) => new Promise<void>((resolve) => after(ms, resolve));
 
@@ -30,4 +31,14 @@ test("the clock runs on while a fake clock comes, stands still, jumps and goes",
   assert.ok(now() >= startMs + hourMs);
   Reflect.set(globalThis, "performance", real);
   assert.equal(Math.floor((now() - startMs) / hourMs), 1);
+});
+
+test("time limits share one listener of a signal, so that Node.js warns of no leak", () => {
+  const closing = new AbortController();
+  const limits = Array.from({ length: 20 }, () => limit(60_000, [closing.signal]));
+  const listeners = getEventListeners(closing.signal, "abort").length;
+  closing.abort();
+  limits.forEach((each) => each.end());
+  assert.equal(listeners, 1);
+  assert.ok(limits.every(({ signal }) => signal.aborted));
 });

@@ -7,11 +7,11 @@ import { startServer } from "./support.ts";
 
 const key = Buffer.from("stock");
 
-function addMany(counts, connections, nowMs) {
-  return Array.from({ length: connections }, (_, at) => counts.add(key, `c${at}`, nowMs)).at(-1);
+function addMany(counts, clients, nowMs) {
+  return Array.from({ length: clients }, (_, at) => counts.add(key, `c${at}`, nowMs)).at(-1);
 }
 
-test("rivals are connections on one key, not attempts", () => {
+test("rivals are clients on one key, not attempts", () => {
   const counts = new RivalCounts();
   assert.equal(addMany(counts, 15, 0), null);
   assert.equal(addMany(counts, 15, 1), null);
@@ -32,17 +32,24 @@ test("only a failed transaction in a crowd has the field rivals", async (context
   const server = await startServer();
   context.after(() => server.close());
   const { url } = await server.listen();
-  const send = (value) =>
+  const send = (value, rival?) =>
     new Promise((resolve, reject) => {
-      const headers = { "content-type": "application/json" };
+      const headers = {
+        "content-type": "application/json",
+        ...(rival && { "flotilla-rival": rival }),
+      };
       request(`${url}/v1/txn`, { method: "POST", headers, agent: false }, (it) => resolve(json(it)))
         .on("error", reject)
         .end(JSON.stringify({ compare: [{ key: "stock", target: "exists", op: "=", value }] }));
     });
-  assert.equal((await send(true)).rivals, undefined);
+  // One program that polls is no crowd, although each of its requests has a new connection.
+  for (const rival of [undefined, "poller"]) {
+    const polls = await Promise.all(Array.from({ length: 40 }, () => send(true, rival)));
+    assert.ok(polls.every(({ rivals }) => rivals === undefined));
+  }
   // The crowd may fall into two periods.
-  const crowd = await Promise.all(Array.from({ length: 40 }, () => send(true)));
+  const crowd = await Promise.all(Array.from({ length: 40 }, (_, at) => send(true, `c${at}`)));
   assert.ok(crowd.some(({ succeeded, rivals }) => !succeeded && rivals >= 20));
-  const { succeeded, rivals } = await send(false);
+  const { succeeded, rivals } = await send(false, "c0");
   assert.deepEqual([succeeded, rivals], [true, undefined]);
 });

@@ -7,18 +7,23 @@ import { peekEntry } from "../shared/read.ts";
 import { postJson } from "./batch.ts";
 import { keepingDelaysOf } from "./kept-delays.ts";
 
+/** A client that tries again if a comparison is false, and that the node counts for its key. */
+export interface Rival {
+  readonly name: string;
+  /** Receives the number of such clients, or 0 if there are few. */
+  readonly onCount: (rivals: number) => void;
+}
+
 /**
  * Runs a transaction in the form of the HTTP API, and returns the results of its operations. One
  * that finishes a job is urgent, because the job would run again if it came too late.
- *
- * @param onRivals receives the field `rivals` of the answer, or 0.
  */
 export async function runTransaction(
   caller: Caller,
   json: wire.TransactionJson,
   options: KeyOptions & LoadOptions,
   isUrgent = false,
-  onRivals: (count: number) => void = () => {},
+  rival?: Rival,
 ) {
   const first = json.compare[0] ?? json.success[0] ?? json.failure[0];
   const key = first && wire.keyOf(first);
@@ -27,13 +32,14 @@ export async function runTransaction(
     typeof options.idempotencyKey !== "string" &&
     [...json.success, ...json.failure].every((each) => wire.operationOf(each).op === "get");
   const priority = isUrgent ? "urgent" : undefined;
-  const how = { kind: isRead ? "read" : "write", priority } as const;
+  const headers = rival === undefined ? {} : { [wire.headerNames.rival]: rival.name };
+  const how = { kind: isRead ? "read" : "write", priority, headers } as const;
   const { body } = await keepingDelaysOf(caller, json.success, json.compare, options, (success) =>
     postJson(caller, wire.paths.transaction, { ...json, success }, options, key, how),
   );
   const document = wire.parseDocument(body);
   const succeeded = document["succeeded"] === true;
-  onRivals(Number(document["rivals"] ?? 0));
+  rival?.onCount(Number(document["rivals"] ?? 0));
   const revision = wire.text(document["revision"]);
   const answers = wire.listOf(document["results"]);
   const operations = (succeeded ? json.success : json.failure).map(wire.operationOf);

@@ -53,6 +53,7 @@ export const headerNames = {
   clusterId: "flotilla-cluster-id",
   fence: "flotilla-fence",
   deletion: "flotilla-deletion",
+  rival: "flotilla-rival",
   session: "flotilla-session",
   lastEventId: "last-event-id",
   liveness: "flotilla-liveness",

@@ -187,12 +187,13 @@ def test_update_compares_each_key_that_it_has_read_and_is_fenced():
 
 
 def test_update_pauses_longer_for_each_rival(monkeypatch):
-    monkeypatch.setattr(multi_key.chance, "uniform", lambda _, longest: longest)
+    monkeypatch.setattr(multi_key.rng, "uniform", lambda _, longest: longest)
     read = answer({"succeeded": True, "revision": "9", "results": [{"record": RECORD}]})
     failed = answer({"succeeded": False, "revision": "9", "results": [], "rivals": 1000})
     plan = multi_key.update(CLUSTER, ["k"], lambda _: [Delete("k")], timeout=10)
     sent, error = run(plan, read, failed)
-    assert (len(sent), error.code) == (2, "conflict")
+    assert ["flotilla-rival" in each.headers for each in sent] == [False, True]
+    assert error.code == "conflict"
 
 
 def test_later_pages_keep_the_options_and_a_partial_deletion_is_unknown():

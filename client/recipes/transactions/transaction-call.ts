@@ -180,11 +180,12 @@ export class TransactionCall<Result> {
     const commitMs = Math.max(commitMsMin, commitAnswersMin * this.#answers.slowestMs);
     const call = this.#callOptions(Math.min(commitMs, this.#timeoutMs));
     const options = { ...call, ...(fence && { fence }) };
-    const onRivals = (count: number): void => {
-      this.#rivals = count;
+    const rival = {
+      name: turnQueuesOf(this.#caller).rivalName,
+      onCount: (rivals: number) => (this.#rivals = rivals),
     };
     const request = this.#answers
-      .ofWrite(runTransaction(this.#caller, json, options, job !== null, onRivals))
+      .ofWrite(runTransaction(this.#caller, json, options, job !== null, rival))
       .catch((error: unknown) => Promise.reject(this.#commitFailureOf(error, hasWrites)));
     const { succeeded } = await (job === null ? request : Job.awaitFinish(job, request));
     if (succeeded && job !== null) {

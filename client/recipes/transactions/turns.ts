@@ -3,6 +3,7 @@
  * could commit anyway, so each waits in a queue for each of its keys, like for a local lock.
  */
 import { pause } from "../../base/cancellation.ts";
+import { randomName } from "../../base/encoding.ts";
 import { after, limit, now, unlessAborted } from "../../base/time.ts";
 import type { Caller } from "../../connection/caller.ts";
 
@@ -28,6 +29,8 @@ interface Ticket {
  * waits never form a cycle.
  */
 export class TurnQueues {
+  /** The calls take turns, so the nodes count them as one rival with this name. */
+  readonly rivalName = randomName();
   readonly #queues = new Map<string, Set<Ticket>>();
 
   /** Returns the first ticket of each of these queues that has any. */

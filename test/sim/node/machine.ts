@@ -1,7 +1,7 @@
 import { type FeatureLevel, firstFeatureLevel } from "../../../cluster/feature-level.ts";
 import type { SpaceState } from "../../../cluster/multiraft/interfaces/options.ts";
 import { haltText } from "../../../cluster/halt.ts";
-import type { HaltedEntry } from "../../../cluster/multiraft/replica/halted-entry.ts";
+import type { Halt } from "../../../cluster/halt.ts";
 import type { StateDifference } from "../../../cluster/multiraft/interfaces/events.ts";
 import type { Hello, TransportHandlers } from "../../../cluster/multiraft/interfaces/transport.ts";
 import type { NodeId, ShardId } from "../../../cluster/types.ts";
@@ -283,7 +283,7 @@ export class Machine {
     });
   }
 
-  #halted(shard: ShardId, halt: HaltedEntry): void {
+  #halted(shard: ShardId, halt: Halt & { readonly stack: string }): void {
     if (!this.mayHalt) {
       const error = new Error(`shard ${shard} has halted at ${haltText(halt)}\n${halt.stack}`);
       this.#options.events.onFatal(this.id, error);

@@ -100,6 +100,8 @@ export function txnDocs(form: AnyQueryForm): RouteDocs {
       ...idempotencyHeader,
       "Flotilla-Fence":
         "lock=token: refused with `lock_lost` once another client may have the lock, even if the branch that runs only reads.",
+      "Flotilla-Rival":
+        "A random name of a client that will try again if a comparison is false. The node counts these clients; see `rivals`.",
     },
     responses: {
       ...commonProblems,
@@ -109,7 +111,7 @@ export function txnDocs(form: AnyQueryForm): RouteDocs {
           succeeded: Type.Boolean(),
           rivals: Type.Optional(
             Type.Integer(
-              `If a comparison is false: the connections to this node whose transactions have recently failed with the same first compared key. Absent below ${rivalsMin}.`,
+              `With Flotilla-Rival, if a comparison is false: the clients whose transactions have recently failed on this node with the same first compared key. Absent below ${rivalsMin}.`,
             ),
           ),
           revision: revisionSchema,

@@ -98,10 +98,13 @@ export const batchRoutes: Routes = (app, kit) => {
 function countRivals(
   counts: RivalCounts,
   [first]: readonly Compare[],
-  { socket }: FastifyRequest,
+  { headers }: FastifyRequest,
 ): number | null {
-  const connection = `${socket.remoteAddress} ${socket.remotePort}`;
-  return first === undefined ? null : counts.add(first.key, connection, performance.now());
+  const client = headers["flotilla-rival"];
+  if (first === undefined || client === undefined) {
+    return null;
+  }
+  return counts.add(first.key, String(client), performance.now());
 }
 
 /** Returns the schemas of both bodies, whose lists have at most `max` items. */

@@ -1,6 +1,10 @@
+import { randomInt } from "node:crypto";
 import type { IncomingMessage, ServerResponse } from "node:http";
 import { splitTarget } from "../forms/percent.ts";
 import type { Problem } from "../forms/problem.ts";
+
+/** The errors of a node that has no room for another watch. */
+const fullCodes: readonly string[] = ["client_limit", "too_many_watchers", "overloaded"];
 
 /**
  * Answers the watch of an `EventSource` with a temporary error as its only event. After an error
@@ -16,6 +20,8 @@ export function refuseAsEvent(
     return false;
   }
   response.writeHead(200, { "content-type": "text/event-stream", "cache-control": "no-store" });
-  response.end(`retry: 1000\n\nevent: error\ndata: ${JSON.stringify(problem)}\n\n`);
+  // An `EventSource` always waits as long as it is told, so a crowd needs long and uneven pauses.
+  const retryMs = fullCodes.includes(problem.code) ? randomInt(4000, 8000) : 1000;
+  response.end(`retry: ${retryMs}\n\nevent: error\ndata: ${JSON.stringify(problem)}\n\n`);
   return true;
 }

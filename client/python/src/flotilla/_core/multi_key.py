@@ -1,6 +1,8 @@
 """Calls for several keys: batches and transactions."""
 
+import os
 from collections.abc import Callable, Iterable, Sequence
+from dataclasses import replace
 from typing import TypeVar
 
 from .calls import FINAL_CODES, Cluster, Request, call
@@ -130,8 +132,9 @@ def _txn(
     fence: Fence | None,
     idempotency_key: str | None,
     timeout: Duration | None,
+    rival: str | None = None,
 ) -> Plan[tuple[TxnResult, int]]:
-    """Like `txn`, but also returns the number of rivals that the node has reported."""
+    """Like `txn`. With the client's name as a `rival`, also returns the number of its rivals."""
     then = list(success)
     otherwise = list(failure)
     conditions = list(compare)
@@ -143,6 +146,8 @@ def _txn(
     def send(documents: list[Document]) -> Plan[Document]:
         body = {"compare": others["compare"], "success": documents, "failure": others["failure"]}
         request = _post("/v1/txn", body, fence)
+        if rival is not None:
+            request = replace(request, headers={**request.headers, "flotilla-rival": rival})
         # With an idempotency key, even a read would need an entry in the log.
         if not all(isinstance(each, Get) for each in then + otherwise):
             request = request.once(idempotency_key)
@@ -235,8 +240,10 @@ def _commit(
     fence: Fence | None,
     timeout: float,
 ) -> Plan[tuple[TxnResult, int]]:
+    # Forked processes share the name, but do not take turns with each other.
+    rival = f"{cluster.turns.rival_name}-{os.getpid()}"
     try:
-        return (yield from _txn(cluster, writes, compare, (), fence, None, timeout))
+        return (yield from _txn(cluster, writes, compare, (), fence, None, timeout, rival))
     except OutcomeUnknownError as error:
         error.idempotency_key = None  # Another call would read again, and be another request.
         raise

@@ -8,6 +8,7 @@ it is. The place of a call that has vanished lapses.
 import bisect
 import contextlib
 import itertools
+import secrets
 from collections.abc import Collection, Iterator
 
 from .runtime import monotonic
@@ -40,6 +41,8 @@ class Turns:
     def __init__(self) -> None:
         self.queues: dict[bytes, list[_Ticket]] = {}
         self.numbers = itertools.count(1)
+        #: The calls take turns, so the nodes count them as one rival with this name.
+        self.rival_name = secrets.token_hex(8)
 
 
 class Turn:
