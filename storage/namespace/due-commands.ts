@@ -23,6 +23,8 @@ const reofferMs = 2000;
 const sweepDelayMs = 1000;
 /** Number of leases and keys after which one call of `due` ends no further lease. */
 const writesMax = { prompt: 16, all: 128 };
+/** That number for a tick during a backlog. */
+const keepUpWritesMax = 512;
 /** Number of samples of the revision within the age of the history. */
 const samplesPerHistory = 10;
 
@@ -40,6 +42,8 @@ export class NamespaceDueCommands {
   /** A compacted revision that waits for its sweep. */
   #compaction: Sample = { atMs: 0, revision: 0 };
   #offered = { atMs: -Infinity, index: -1 };
+  /** The lowest number of leases since the backlog has begun. */
+  #leasesMin = Infinity;
 
   constructor(tables: NamespaceTables, options: NamespaceDueOptions) {
     this.#tables = tables;
@@ -75,8 +79,7 @@ export class NamespaceDueCommands {
     if (commands.length > 0) {
       this.#offered = { atMs: nowMs, index };
     }
-    const mayExpire = !isDeleting && (scope === "all" || !this.hasBacklog);
-    const expirations = mayExpire ? this.#expirations(limit - commands.length, scope) : [];
+    const expirations = isDeleting ? [] : this.#expirations(limit - commands.length, scope);
     return [...commands, ...expirations].slice(0, limit);
   }
 
@@ -100,12 +103,20 @@ export class NamespaceDueCommands {
   #expirations(limit: number, scope: DueScope): readonly NamespaceCommand[] {
     const { history, leases } = this.#tables;
     const commands: NamespaceCommand[] = [];
-    let writesLeft = writesMax[scope];
+    const count = history.counters.leases;
+    this.#leasesMin = this.hasBacklog ? Math.min(this.#leasesMin, count) : count;
+    // A tick ends as many leases as were granted, so that a backlog does not grow with them.
+    const isKeepingUp = scope === "prompt" && this.hasBacklog;
+    const leasesMax = isKeepingUp ? Math.min(limit, count - this.#leasesMin) : limit;
+    if (leasesMax <= 0) {
+      return [];
+    }
+    let writesLeft = isKeepingUp ? keepUpWritesMax : writesMax[scope];
     this.hasBacklog = false;
     for (const { id, index } of leases.takeEnded()) {
       commands.push({ type: "expire", id, index });
       writesLeft -= 1 + history.countOfLease(id);
-      if (commands.length >= limit || writesLeft <= 0) {
+      if (commands.length >= leasesMax || writesLeft <= 0) {
         this.hasBacklog = true;
         break;
       }

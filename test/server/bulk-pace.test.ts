@@ -68,8 +68,8 @@ test("a piece waits for a tenth of its time at most, and not after the small req
   assert.equal((await startsOf({ pieces: 100, workMs: Infinity })).at(-1), 251);
 });
 
-test("the node's own pieces follow each other after a rest, but keep up with batches", async () => {
-  const startsOfOwn = async (takesMs: number, writesPerMs: number) => {
+test("the node's own pieces follow each other after a rest", async () => {
+  const startsOfOwn = async (takesMs: number) => {
     const loop = new Loop();
     const pace = new BulkPace(loop.options);
     const starts: number[] = [];
@@ -81,15 +81,13 @@ test("the node's own pieces follow each other after a rest, but keep up with bat
       });
     }
     while (loop.due.length > 0) {
-      assert.equal(pace.begin(writesPerMs, 60_000), null);
       ends.get(loop.nowMs)?.();
       await loop.passOneMs(false);
     }
     return starts;
   };
-  assert.deepEqual(await startsOfOwn(70, 0), [30, 130, 230]);
-  assert.deepEqual(await startsOfOwn(Infinity, 0), [30, 1050, 2070]);
-  assert.deepEqual(await startsOfOwn(70, 32), [2, 4, 6]);
+  assert.deepEqual(await startsOfOwn(70), [30, 130, 230]);
+  assert.deepEqual(await startsOfOwn(Infinity), [30, 1050, 2070]);
 });
 
 test("large batches and deletions wait only after a recent get or put", async (context) => {

@@ -39,7 +39,10 @@ for (const [crowd, commandOf] of Object.entries(withDeadline)) {
     const first = tick().length;
     assert.ok(first > 0 && first <= 64, `${first} in one tick`);
     assert.deepEqual([...tick()].sort(), others.sort());
-    let count = first;
+    // The backlog must not grow under steady writes.
+    harness.apply(Array.from({ length: 200 }, (_, at) => plain(commandOf(`new/${at}`, 60_000))));
+    assert.deepEqual([tick().length, tick().length], [200, 0]);
+    let count = first + 200;
     while (harness.machine.hasBacklog) {
       count += kindsOf(harness.machine.dueCommands(256)).length;
     }
@@ -92,6 +95,23 @@ test("many leases that end together are a backlog", async () => {
     (scope) => harness.machine.dueCommands(256, Term(harness.term), scope).length,
   );
   assert.deepEqual([counts, harness.machine.hasBacklog], [[16, 0, 128, 28], false]);
+});
+
+test("a backlog of leases does not grow with new ones", async () => {
+  const harness = await NamespaceHarness.create();
+  harness.lead(100);
+  const grant = (from: bigint, to: bigint) => {
+    for (let id = from; id <= to; id++) {
+      harness.send({ type: "grant", id, ttlSeconds: 2, quotaBytes: 2 ** 30 });
+    }
+  };
+  const tick = () => harness.machine.dueCommands(256, Term(harness.term), "prompt").length;
+  grant(1n, 100n);
+  harness.lead(1900);
+  harness.nowMs += 200;
+  assert.deepEqual([tick(), tick()], [16, 0]);
+  grant(101n, 140n);
+  assert.equal(tick(), 40);
 });
 
 test("a leader has one piece of a backlog under way, and the next follows it", async () => {

@@ -143,7 +143,7 @@ export interface SnapshotWriter {
 export type OpenStateMachine = (shard: ShardId) => StateMachine;
 
 /**
- * Selects due commands. `prompt` has only a few of each kind, and none of a kind with a backlog.
- * `all` is the default.
+ * Selects due commands. `prompt` has only a few of each kind. Of a kind with a backlog, it has as
+ * many as were added meanwhile. `all` is the default.
  */
 export type DueScope = "prompt" | "all";

@@ -4,8 +4,8 @@ import { unlessDamaged } from "../replica/confined-damage.ts";
 import type { ProposalDone } from "../replica/proposals.ts";
 import type { Replica } from "../replica/replica.ts";
 
-/** Maximum number of commands that a leader proposes by itself at a time. */
-const dueCommandsMax = 128;
+/** Maximum number of commands that a leader proposes by itself at a tick, and in a piece. */
+const dueCommandsMax: Readonly<Record<DueScope, number>> = { prompt: 256, all: 128 };
 
 /** Dependencies of `DueProposer`. */
 export interface DueProposerHost extends Pick<GroupsHost, "options" | "state" | "mark"> {
@@ -76,7 +76,8 @@ export class DueProposer {
   /** Returns whether `done` will get the outcome of the last command. */
   #propose(replica: Replica, scope: DueScope, done?: ProposalDone): boolean {
     const { machine, raft } = replica;
-    const due = unlessDamaged(() => machine.dueCommands(dueCommandsMax, raft.term, scope)) ?? [];
+    const due =
+      unlessDamaged(() => machine.dueCommands(dueCommandsMax[scope], raft.term, scope)) ?? [];
     for (const [at, command] of due.entries()) {
       // If a command is refused, `dueCommands` returns it again later.
       if (!replica.proposeDue(command, at === due.length - 1 ? done : undefined)) {

@@ -18,11 +18,6 @@ const gapMsMax = 30;
 const passedMax = 16;
 /** Part of the remaining time of a request for which its piece may wait. */
 const waitShare = 0.1;
-/**
- * Number of small requests and writes of batches after which a piece of the node's own work begins
- * in any case. A piece removes twice as many keys, so expiry keeps up with any load.
- */
-const keepUpWrites = 64;
 /** Time after which a piece of the node's own work no longer holds up the next one. */
 const ownMsMax = 1000;
 
@@ -49,8 +44,6 @@ export class BulkPace {
   readonly #own: OwnPiece[] = [];
   /** Time until which the latest own piece counts as under way. */
   #ownUntilMs = -Infinity;
-  /** Number of small requests and writes of batches since it has begun. */
-  #writes = 0;
   #smallAtMs = -Infinity;
   #gapStartMs = 0;
   /** Number of small requests since `#gapStartMs`. */
@@ -68,14 +61,12 @@ export class BulkPace {
   small(): void {
     this.#smallAtMs = this.#options.clock();
     this.#passed += 1;
-    this.#writes += 1;
   }
 
   /** Resolves when a piece may begin, whose request has `leftMs`. Null if it may begin now. */
   begin(writes: number, leftMs: number): Promise<void> | null {
     const { clock, idleMs } = this.#options;
     const nowMs = clock();
-    this.#writes += writes;
     if (idleMs === undefined || writes <= smallWrites || this.#isAlone(nowMs)) {
       return null;
     }
@@ -119,7 +110,7 @@ export class BulkPace {
     this.#balanceMs = balanceMs;
     const isRested =
       this.#debtMs === 0 || this.#passed >= passedMax || nowMs >= this.#gapStartMs + gapMsMax;
-    const isOwnDue = this.#writes >= keepUpWrites || (isRested && nowMs >= this.#ownUntilMs);
+    const isOwnDue = isRested && nowMs >= this.#ownUntilMs;
     const own = isOwnDue ? this.#own.shift() : undefined;
     if (isRested) {
       this.#waiting.shift()?.begin();
@@ -140,7 +131,6 @@ export class BulkPace {
   #beginOwn(begin: OwnPiece, nowMs: number): void {
     const untilMs = nowMs + ownMsMax;
     this.#ownUntilMs = untilMs;
-    this.#writes = 0;
     begin(() => {
       if (this.#ownUntilMs === untilMs) {
         this.#ownUntilMs = -Infinity;

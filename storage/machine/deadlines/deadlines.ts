@@ -69,6 +69,11 @@ class KindHeaps {
   readonly promptWrites: number;
   /** Whether more than `promptWrites` have been due, and some of them still are. */
   hasBacklog = false;
+  /**
+   * Number of deadlines that were added during the backlog. As many may expire at the next ticks,
+   * without a pause, so that the backlog does not grow under steady writes.
+   */
+  added = 0;
 
   constructor(promptWrites: number) {
     this.promptWrites = promptWrites;
@@ -87,6 +92,8 @@ const wakesMax = 16_384;
 const dueBytesMax = 4 * 1024 * 1024;
 /** The same for their number, with checkpoints. The keys of the last TTL group may exceed it. */
 const dueWritesMax = 128;
+/** Limit of `KindHeaps.added`. It also grows on a replica that no longer leads. */
+const addedMax = 1024;
 /** Delay after which a checkpoint is skipped, so that a backlog of them holds up no expiration. */
 const overdueMs = 1000;
 /** Estimated cost of deleting a key in bytes, in addition to the size of its value. */
@@ -195,7 +202,12 @@ export class Deadlines {
 
   /** Starts the time to live now, even if there is a deadline already; see `StoredTime.atMs`. */
   set(of: DeadlineId, ttlMs: number, revision: Revision, atMs?: number): void {
+    const size = this.size;
     this.#put(of, ttlMs, { remainingMs: ttlMs, clockMs: null, atMs }, revision);
+    const heaps = this.#heapsOf(of);
+    if (heaps.hasBacklog) {
+      heaps.added = Math.min(addedMax, heaps.added + this.size - size);
+    }
   }
 
   /**
@@ -306,9 +318,10 @@ export class Deadlines {
     for (const heaps of this.#inOrder) {
       if (scope === "all") {
         this.#wake(heaps, round);
-      } else if (!heaps.hasBacklog) {
-        left.writes = heaps.promptWrites;
+      } else if (!heaps.hasBacklog || heaps.added > 0) {
+        left.writes = heaps.hasBacklog ? heaps.added : heaps.promptWrites;
         this.#wake(heaps, round);
+        heaps.added = heaps.hasBacklog ? Math.min(heaps.added, Math.max(0, left.writes)) : 0;
       }
     }
     if (plain.length > 0) {
@@ -325,6 +338,7 @@ export class Deadlines {
   /** Adds the commands for the deadlines of some kinds to a round, until it is full. */
   #wake(heaps: KindHeaps, round: Round): void {
     const { nowMs, wallOffsetMs, costs, left } = round;
+    const hadBacklog = heaps.hasBacklog;
     for (; ; left.wakes--) {
       const first = this.#firstAwake(heaps, nowMs, wallOffsetMs);
       heaps.hasBacklog = first !== undefined;
@@ -334,11 +348,12 @@ export class Deadlines {
       const heap = this.#heapOf(first);
       const offsetMs = heap === heaps.onWall ? wallOffsetMs : this.#offsetOf(first);
       const isCheckpoint = nowMs + offsetMs < first.atMs;
-      if (Math.min(left.bytes, left.writes, round.commandsLeft()) <= 0) {
-        if (round.scope === "prompt" || !isCheckpoint || nowMs < first.wakeMs + overdueMs) {
-          return;
-        }
+      const isFull = Math.min(left.bytes, left.writes, round.commandsLeft()) <= 0;
+      const maySkip = round.scope === "all" ? isFull : hadBacklog;
+      if (maySkip && isCheckpoint && nowMs >= first.wakeMs + overdueMs) {
         heap.move(first, this.#wakeMs(first));
+      } else if (isFull) {
+        return;
       } else if (costs.isMoving?.(Buffer.from(first.name, "latin1")) === true) {
         heap.move(first, Math.ceil(nowMs + movingWaitMs) + offsetMs);
       } else if (isCheckpoint) {
@@ -503,7 +518,7 @@ export class Deadlines {
     return onClock.has(deadline) ? onClock : plain;
   }
 
-  #heapsOf({ kind }: Deadline): KindHeaps {
+  #heapsOf({ kind }: Pick<Deadline, "kind">): KindHeaps {
     return kind === "lock_holder" || kind === "lock_waiter" ? this.#heaps.lock : this.#heaps[kind];
   }
 
