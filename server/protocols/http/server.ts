@@ -99,7 +99,8 @@ export class HttpServer {
     // Set this only after the listener is closed. Clients reconnect as soon as they see
     // `Connection: close`, and must then reach another node.
     this.#isDraining = true;
-    for (let waitedMs = 0; waitedMs < drainMaxMs; waitedMs += drainPollMs) {
+    const endMs = performance.now() + drainMaxMs;
+    while (performance.now() < endMs) {
       const counts = [server, this.#shared].map((listener) => connectionCount(listener));
       if ((await Promise.all(counts)).every((count) => count === 0)) {
         return;
