@@ -17,14 +17,17 @@ function endpointsOf(urls, failMs = 0) {
   return { endpoints, asked, first: endpoints.choose(null, new Set()) };
 }
 
-test("the slower the cluster is, the later a client asks for its state again", async (context) => {
+test("a slow cluster is asked again soon only by a client that cannot fail over", async (context) => {
   context.mock.method(Math, "random", () => 0.99);
-  const { endpoints, asked, first } = endpointsOf(["a:1"], 600);
-  endpoints.failed(first, true);
-  await endpoints.discover();
-  await delay(50);
-  endpoints.failed(first, true);
-  assert.equal(asked.length, 1);
+  const discoveriesOf = async (urls) => {
+    const { endpoints, asked, first } = endpointsOf(urls, 600);
+    endpoints.failed(first, true);
+    await endpoints.discover();
+    await delay(50);
+    endpoints.failed(first, true);
+    return asked.length / urls.length;
+  };
+  assert.deepEqual(await Promise.all([["a:1", "b:1", "c:1"], ["a:1"]].map(discoveriesOf)), [1, 2]);
 });
 
 for (const [name, urls, isSlow, answers] of [

@@ -5,9 +5,11 @@ const learnMsMin = 500;
 
 /**
  * After such a request, the next one waits up to this multiple of the time until the first answer.
- * Otherwise every timeout would add load to a cluster that is slow because of its load.
+ * Otherwise every timeout would add load to a cluster that is slow because of its load. A client
+ * with too few addresses to fail over never waits longer than `learnMsMin`.
  */
 const learnPauseFactor = 16;
+const learnPauseMsMax = 16_000;
 
 /**
  * Number of answers after which the client learns the state of the cluster. A program that makes
@@ -64,10 +66,10 @@ export class DiscoveryPace {
     return true;
   }
 
-  /** Records that a node has answered the discovery, or that all have failed. */
-  recordFirstAnswer(): void {
-    const pauseMs = (now() - this.#startMs) * learnPauseFactor * Math.random();
-    this.#nextMs = this.#startMs + Math.max(learnMsMin, pauseMs);
+  /** Postpones the next discovery. Call it when a node has answered, or all have failed. */
+  postponeNext(): void {
+    const pauseMsMax = Math.min((now() - this.#startMs) * learnPauseFactor, learnPauseMsMax);
+    this.#nextMs = this.#startMs + Math.max(learnMsMin, pauseMsMax * Math.random());
   }
 
   end(): void {

@@ -219,7 +219,7 @@ export class Endpoints {
 
   /** Records that the answer to a short request has taken long. Call it before `answered`. */
   answeredSlowly(): void {
-    if (this.#endpoints.length >= 3 && this.#zone === null) {
+    if (this.#canFailOver && this.#zone === null) {
       this.#pace.postponeFirst();
     }
   }
@@ -293,6 +293,11 @@ export class Endpoints {
     return this.#endpoints.find((each) => each.nodeId === nodeId && isOwn(each)) ?? null;
   }
 
+  /** Whether the client knows enough addresses to do without further ones for a while. */
+  get #canFailOver(): boolean {
+    return this.#endpoints.length >= 3;
+  }
+
   /** Calls `learn` in the background, unless `DiscoveryPace` says that it is too early. */
   discoverSoon(): void {
     if (!this.#pace.tryBegin()) {
@@ -304,7 +309,9 @@ export class Endpoints {
     const learning = this.learn()
       .catch(() => {})
       .finally(() => this.#pace.end());
-    void this.#firstAnswer.then(() => this.#pace.recordFirstAnswer());
+    if (this.#canFailOver) {
+      void this.#firstAnswer.then(() => this.#pace.postponeNext());
+    }
     if (this.#zone !== null && this.#latest === null) {
       this.#firstLearning = learning;
     }
