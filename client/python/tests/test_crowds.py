@@ -39,6 +39,31 @@ def test_the_updates_of_threads_take_turns(key, observer):
     assert len(runs) <= 150
 
 
+def test_an_update_that_always_loses_does_not_keep_its_turn(key, observer):
+    runs = []
+    busy = f"{key}-busy"
+    has_lost, stop = threading.Event(), threading.Event()
+
+    def lose(_entry, _busy):
+        if stop.is_set():
+            return []
+        observer.increment(busy)
+        runs.append(None)
+        if len(runs) == 2:
+            has_lost.set()
+        return [Put(key, "-1")]
+
+    with ThreadPoolExecutor(1) as pool:
+        loser = pool.submit(observer.update, [key, busy], lose)
+        assert has_lost.wait(PATIENCE)
+        try:
+            observer.update([key], counter(key, []), timeout=PATIENCE / 2)
+        finally:
+            stop.set()
+        loser.result()
+    assert observer.get(key).text == "1"
+
+
 def test_a_function_may_hang_or_update_in_its_turn(key, observer):
     runs = []
     has_turn, go_on = threading.Event(), threading.Event()

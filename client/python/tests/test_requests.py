@@ -191,9 +191,17 @@ def test_update_pauses_longer_for_each_rival(monkeypatch):
     read = answer({"succeeded": True, "revision": "9", "results": [{"record": RECORD}]})
     failed = answer({"succeeded": False, "revision": "9", "results": [], "rivals": 1000})
     plan = multi_key.update(CLUSTER, ["k"], lambda _: [Delete("k")], timeout=10)
-    sent, error = run(plan, read, failed)
-    assert ["flotilla-rival" in each.headers for each in sent] == [False, True]
-    assert error.code == "conflict"
+    pauses = []
+
+    def wait(_turn, _keys, pause, _end):
+        pauses.append(pause)
+        return True
+        yield
+
+    monkeypatch.setattr(multi_key.Turn, "wait", wait)
+    sent, _ = run(plan, read, failed, read, failed)
+    assert ["flotilla-rival" in each.headers for each in sent[:2]] == [False, True]
+    assert pauses[0] < 10 < pauses[1]
 
 
 def test_later_pages_keep_the_options_and_a_partial_deletion_is_unknown():

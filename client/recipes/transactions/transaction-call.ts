@@ -255,7 +255,9 @@ interface Contention {
 const pauseMsMax = 2000;
 /** A pause takes at most this share of the time that is left. */
 const leftShareMax = 1 / 4;
-const overloadPauseMsMax = 30_000;
+/** That share for the first pause in a crowd. */
+const firstShareMax = 0.9;
+const crowdPauseMsMax = 30_000;
 const pauseMsPerRival = 50;
 
 /**
@@ -267,19 +269,18 @@ const pauseMsPerRival = 50;
  * growing. So the pause has a limit, which shrinks towards the deadline.
  *
  * On an overloaded cluster, or among many rivals, a pause may be longer than the call. Otherwise
- * the failing attempts of many clients would leave no capacity for those that can commit.
+ * the failing attempts of many clients would leave no capacity for those that can commit. Only the
+ * first pause always leaves time for another attempt, because a burst may be over by then.
  */
 export function pauseLimitMs(contention: Contention): number {
   const { conflicts, attemptMs, leftMs, overloadMs = 0, rivals = 0 } = contention;
-  if (overloadMs > 0) {
-    return Math.min(overloadMs * 4 ** conflicts, overloadPauseMsMax);
-  }
-  const ownMs = Math.min(
-    Math.max(1, attemptMs) * 4 ** conflicts,
-    pauseMsMax,
-    leftMs * leftShareMax,
+  const growth = 4 ** conflicts;
+  const ownMs = Math.min(Math.max(1, attemptMs) * growth, pauseMsMax, leftMs * leftShareMax);
+  const crowdMs = Math.min(
+    Math.max(overloadMs * growth, rivals * pauseMsPerRival),
+    crowdPauseMsMax,
   );
-  return Math.max(ownMs, Math.min(rivals * pauseMsPerRival, overloadPauseMsMax));
+  return Math.max(ownMs, conflicts === 1 ? Math.min(crowdMs, leftMs * firstShareMax) : crowdMs);
 }
 
 function conflictError(conflicts: number): NotDoneError {

@@ -11,6 +11,8 @@ import type { Caller } from "../../connection/caller.ts";
 const functionMsMax = 250;
 /** Longest pause of a call for which others wait. */
 const sharedPauseMsMax = 1000;
+/** Time after its first conflict in a turn at which a call lets the waiting ones go first. */
+const losingMsMax = 500;
 /** A call stops waiting when so little time is left that its attempt could not end. */
 const reserveMsMax = 500;
 const reserveShareMax = 0.1;
@@ -22,6 +24,8 @@ interface Ticket {
   grant: () => void;
   isGranted: boolean;
   isInFunction: boolean;
+  /** Time of the first conflict in its turn. */
+  losingSinceMs?: number;
 }
 
 /**
@@ -120,16 +124,27 @@ export class CallTurn {
 
   /**
    * Waits for the turn, and keeps it until `end`. If no other call is ahead, pauses for `pauseMs`
-   * instead, because another client has conflicted. Resolves to false after the deadline.
+   * instead, because another client has conflicted. A call that pauses long, or keeps losing, lets
+   * the others go first. Resolves to false after the deadline.
    *
    * @param waitMsMax ends the wait early. The call keeps its place, and may read.
    */
   async wait(names: readonly string[], pauseMs: number, waitMsMax = Infinity): Promise<boolean> {
     this.#hasWaited = true;
-    const ticket = this.#ticket ?? this.#join(names);
+    let ticket = this.#ticket ?? this.#join(names);
     if (ticket.isGranted) {
-      const pauseMsMax = this.#queues.isShared(ticket) ? sharedPauseMsMax : Infinity;
-      return this.#pause(Math.min(pauseMs, pauseMsMax));
+      if (pauseMs > sharedPauseMsMax && !this.#queues.isShared(ticket)) {
+        this.end();
+        return this.#pause(pauseMs);
+      }
+      ticket.losingSinceMs ??= now();
+      const isInTime = await this.#pause(Math.min(pauseMs, sharedPauseMsMax));
+      const mayKeep = now() - ticket.losingSinceMs < losingMsMax || !this.#queues.isShared(ticket);
+      if (!isInTime || mayKeep) {
+        return isInTime;
+      }
+      this.end();
+      ticket = this.#join(names);
     }
     const granted = new Promise<void>((resolve) => (ticket.grant = resolve));
     const leftMs = this.#lastStartMs - now();

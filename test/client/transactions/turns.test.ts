@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
 import { Flotilla } from "../../../client/index.ts";
 import { pauseLimitMs } from "../../../client/recipes/transactions/transaction-call.ts";
+import { CallTurn, TurnQueues } from "../../../client/recipes/transactions/turns.ts";
 import { startServer } from "../../server/support.ts";
 import { answers, refuses, startScriptedNode } from "../scripted-node.ts";
 
@@ -124,10 +125,44 @@ test("an update that waits for its turn notices that its reads fail", async (con
   );
 });
 
-test("on an overloaded cluster, a pause may outlast the call", () => {
-  const contention = { conflicts: 1, attemptMs: 3000, leftMs: 7000 };
+test("a call that always loses does not keep its turn from the others", async (context) => {
+  const { client, add, valueOf } = await start(context);
+  const stop = new AbortController();
+  const hasLost = Promise.withResolvers();
+  let runs = 0;
+  const lose = async (tx) => {
+    await tx.get(["n", "busy"]);
+    await client.increment("busy");
+    tx.put("n", -1);
+    if (++runs === 2) {
+      hasLost.resolve(null);
+    }
+  };
+  const loser = client.transaction(lose, { signal: stop.signal }).catch(() => {});
+  await hasLost.promise;
+  await times(5, () => add(["n"], undefined, { timeout: "20s" }));
+  stop.abort();
+  await loser;
+  assert.equal(await valueOf("n"), 5);
+});
+
+test("a call does not keep its turn during a long pause", async () => {
+  const queues = new TurnQueues();
+  const stop = new AbortController();
+  const [early, late] = [0, 1].map(() => new CallTurn(queues, 60_000, [stop.signal]));
+  const pausing = early.wait(["n"], 30_000);
+  assert.equal(late.mayWrite(["n"]), true);
+  stop.abort();
+  await pausing;
+});
+
+test("in a crowd, each pause but the first may outlast the call", () => {
+  const contention = { conflicts: 2, attemptMs: 3000, leftMs: 7000 };
   assert.ok(pauseLimitMs(contention) < 7000);
-  assert.ok(pauseLimitMs({ ...contention, overloadMs: 3000 }) > 7000);
+  for (const crowd of [{ overloadMs: 3000 }, { rivals: 300 }]) {
+    assert.ok(pauseLimitMs({ ...contention, ...crowd }) > 7000);
+    assert.ok(pauseLimitMs({ ...contention, ...crowd, conflicts: 1 }) < 7000);
+  }
 });
 
 test("a transaction pauses longer for each rival that the node reports", async (context) => {
@@ -142,7 +177,7 @@ test("a transaction pauses longer for each rival that the node reports", async (
     tx.put("a", 1);
   };
   await assert.rejects(client.transaction(write, { timeout: "1s" }), { code: "conflict" });
-  assert.equal(runs, 1);
+  assert.ok(runs <= 2, `${runs} runs`);
 });
 
 test("a client pauses while the queue of a lock is full", async (context) => {

@@ -205,12 +205,15 @@ def update(
                 writing = monotonic() - sent
                 if min(reading, writing) >= _OVERLOAD_SECONDS:
                     overload = max(overload, reading + writing)
-            has_conflict = True
             reserve = max(reserve, min(2 * reading, limit / 4))
-            # On an overloaded cluster, or among many rivals, a pause may outlast the call.
             overload *= 4
             pause = min(max(pause * 3, 4 * reading), 2, max(0, deadline - monotonic()) / 4)
-            chosen = rng.uniform(0, overload or max(pause, rivals * _PAUSE_SECONDS_PER_RIVAL))
+            # In a crowd, each pause but the first may outlast the call.
+            crowd = max(overload, rivals * _PAUSE_SECONDS_PER_RIVAL)
+            if not has_conflict:
+                crowd = min(crowd, deadline - 2 * reserve - monotonic())
+            has_conflict = True
+            chosen = rng.uniform(0, max(pause, crowd))
             # The turn must leave time for the read, too.
             if not (yield from turn.wait(contested, chosen, deadline - 1.5 * reserve)):
                 break

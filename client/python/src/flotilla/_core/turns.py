@@ -20,6 +20,8 @@ _FUNCTION_SECONDS = 0.25
 _LAPSE_SECONDS = 2.0
 #: Longest pause of a call for which others wait.
 _SHARED_PAUSE_MAX = 1.0
+#: Time after its first conflict in a turn at which a call lets the waiting ones go first.
+_LOSING_SECONDS = 0.5
 #: Pause between two polls, for each call that is ahead. A turn takes longer than that.
 _POLL_SECONDS = 0.002
 _POLL_SECONDS_MAX = 0.5
@@ -33,6 +35,7 @@ class _Ticket(int):
 
     lapses = 0.0
     is_in_function = False
+    losing_since: float | None = None
 
 
 class Turns:
@@ -73,8 +76,15 @@ class Turn:
         ticket = self._ticket or self._join(keys)
         if self._ahead(ticket) == 0:
             is_shared = any(len(queue) > 1 for queue in self._queues.values())
-            pause = min(pause, _SHARED_PAUSE_MAX) if is_shared else pause
-            yield from _sleep(ticket, pause, end)
+            if pause > _SHARED_PAUSE_MAX and not is_shared:
+                self.end()  # Later calls must not wait for a long pause.
+                yield from _sleep(ticket, pause, end)
+                return monotonic() < end
+            ticket.losing_since = ticket.losing_since or monotonic()
+            yield from _sleep(ticket, min(pause, _SHARED_PAUSE_MAX), end)
+            if monotonic() - ticket.losing_since >= _LOSING_SECONDS:
+                self.end()
+                ticket = self._join(keys)
         while (ahead := self._ahead(ticket)) > 0 and monotonic() < end:
             yield from _sleep(ticket, min(ahead * _POLL_SECONDS, _POLL_SECONDS_MAX), end)
         return monotonic() < end
