@@ -21,16 +21,7 @@ export type ForwardOutcome =
     };
 
 /** One request to another node. `timeoutMs` counts from the call of `Forwarder.call`. */
-export interface ForwardCall {
-  readonly shard: ShardId;
-  readonly kind: ForwardRequest["kind"];
-  readonly epoch: number;
-  readonly payload: Uint8Array;
-  readonly timeoutMs: number;
-  readonly trace: string;
-  readonly client: string;
-  readonly count?: number | undefined;
-}
+export type ForwardCall = Omit<ForwardRequest, "id">;
 
 interface Pending {
   readonly to: NodeId;

@@ -20,7 +20,7 @@ import type { Recovery } from "../../storage/commands/recovery.ts";
 import type { RestoreMark } from "../../storage/commands/restore-commands.ts";
 import type { MetaStateMachine } from "../../storage/meta/meta-state-machine.ts";
 import type { IdempotencyKey } from "../../storage/commands/commands.ts";
-import { notStarted, ServiceError } from "../base/api/errors.ts";
+import { ignoreServiceError, notStarted } from "../base/api/errors.ts";
 import type { KeyedChange, MetaDecision } from "../base/api/meta-changes.ts";
 import { ownContext } from "../base/api/service.ts";
 import { KeyedMetaChange } from "./keyed-changes.ts";
@@ -172,7 +172,7 @@ export class MetaShard {
     const { leaders, majorities, localReads, clock } = this.#options;
     const deadlineMs = clock() + confirmMs;
     while (clock() < deadlineMs && !majorities.isLost(metaShard)) {
-      if (await localReads.confirm(metaShard, deadlineMs).catch(unlessUnexpected)) {
+      if (await localReads.confirm(metaShard, deadlineMs).catch(ignoreServiceError)) {
         return true;
       }
       await leaders.changed(metaShard, pauseMs);
@@ -204,12 +204,4 @@ export class MetaShard {
     const context = ownContext(clock() + proposeTimeoutMs, { requestId: "cluster-map" });
     return router.executeEncoded(metaShard, encodeMetaCommand(command), context, onLostAnswer);
   }
-}
-
-/** Returns false for an error that clients may receive. Throws any other error. */
-function unlessUnexpected(error: unknown): false {
-  if (error instanceof ServiceError) {
-    return false;
-  }
-  throw error;
 }

@@ -145,6 +145,14 @@ export function errorForClient(thrown: unknown): ServiceError {
     : new ServiceError("internal", detail, { cause: thrown });
 }
 
+/** Returns null for an error that clients may receive. Throws any other error. */
+export function ignoreServiceError(thrown: unknown): null {
+  if (thrown instanceof ServiceError) {
+    return null;
+  }
+  throw thrown;
+}
+
 /** Returns the error of a node that does not know its cluster yet. */
 export function notStarted(): ServiceError {
   return new ServiceError("starting", "this node does not know the cluster map yet");

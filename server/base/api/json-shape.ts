@@ -25,6 +25,11 @@ export function decodeJson(bytes: Uint8Array): unknown {
   }
 }
 
+/** Returns whether parsed JSON is an object, and not a list. */
+export function isJsonObject(value: unknown): value is Readonly<Record<string, unknown>> {
+  return isObject(value) && !Array.isArray(value);
+}
+
 function isObject(value: unknown): value is Readonly<Record<string, unknown>> {
   return typeof value === "object" && value !== null;
 }

@@ -113,6 +113,7 @@ async function exporterOf(name: TracingSettings["exporters"][number]): Promise<S
 export interface OtlpExporterOptions {
   readonly nodeId: string;
   readonly version: string;
+  /** Called for each variable that is ignored, and when exports begin to fail. */
   readonly warn: (message: string) => void;
   /** Called with the result of each batch of spans. */
   readonly onResult: (result: SpanFate, spans: number) => void;

@@ -1,3 +1,4 @@
+import type { OtlpExporterOptions } from "./otlp-exporter.ts";
 import { readTracingSettings } from "./tracing-settings.ts";
 import { Tracer } from "./tracing.ts";
 
@@ -8,20 +9,11 @@ export interface Tracing {
   stop(): Promise<void>;
 }
 
-/** The identity of the node, and callbacks for warnings and the results of exports. */
-export interface TracingOptions {
-  readonly nodeId: string;
-  readonly version: string;
-  /** Called for each variable that is ignored, and when exports begin to fail. */
-  readonly warn: (message: string) => void;
-  readonly onResult: (result: "exported" | "failed", spans: number) => void;
-}
-
 /**
  * Starts tracing if the environment names a collector or an exporter. Otherwise returns null
  * without importing OpenTelemetry. Throws only if the OpenTelemetry packages are not installed.
  */
-export async function startTracing(options: TracingOptions): Promise<Tracing | null> {
+export async function startTracing(options: OtlpExporterOptions): Promise<Tracing | null> {
   // These variables are not part of the settings, because OpenTelemetry defines them,
   // and an invalid one must not stop the node.
   const settings = readTracingSettings(process.env, options.warn);

@@ -13,7 +13,6 @@ import { isReader } from "../../../cluster/sharding/readers.ts";
 import { afterMove, planLeaving } from "../../../cluster/sharding/replacement.ts";
 import { isInUse, isPublished } from "../../../cluster/sharding/shard-changes.ts";
 import type { NodeId, ShardId } from "../../../cluster/types.ts";
-import type { MapCommand, MetaOutcome } from "../../../storage/commands/meta-commands.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import type {
   ClusterOperations,
@@ -25,8 +24,6 @@ import type { KeyedChange, MapChangeCommand } from "../../base/api/meta-changes.
 import { WriteTracker } from "../../base/api/writes.ts";
 import { requireFeature } from "../../data/keyspace/shard-rules.ts";
 import type { LoadByNode } from "../../routing/node-loads.ts";
-import type { Timers } from "../../base/runtime/timers.ts";
-import type { NodeReport } from "./replicas/node-report.ts";
 import { reconfigurationFor, sameReconfiguration, withPlan } from "./shards/plans.ts";
 import { tooLateText } from "./shards/wait-reasons.ts";
 import { lackOfDiskSpace } from "./shards/disk-estimate.ts";
@@ -34,17 +31,15 @@ import { inSlices } from "./shards/time-slices.ts";
 import { withState } from "./dead-nodes.ts";
 import { noPlaceFor } from "./replicas/move-steps.ts";
 import { GroupReports } from "./replicas/group-reports.ts";
+import type { LeaderLoopOptions } from "./replicas/background-loop.ts";
 
 /** The dependencies of the requests. */
-export interface ReconfigurationRequestsOptions {
-  readonly clock: () => number;
-  readonly timers: Timers;
-  readonly map: () => ClusterMap | null;
+export interface ReconfigurationRequestsOptions extends Omit<
+  LeaderLoopOptions,
+  "log" | "leadsMeta"
+> {
   readonly reconfigurations: () => readonly Reconfiguration[];
   readonly isConnected: (id: NodeId) => boolean;
-  readonly propose: (command: MapCommand) => Promise<MetaOutcome>;
-  /** Asks all nodes for their groups. */
-  readonly ask: () => Promise<ReadonlyMap<NodeId, NodeReport>>;
   /** Resolves when this node has caught up with the meta shard, or has waited long enough. */
   readonly catchUp: () => Promise<void>;
   readonly loads: () => Promise<LoadByNode>;

@@ -18,7 +18,6 @@ import type { Usage } from "../../base/budget/usage.ts";
 import { snapshotExpired } from "../../routing/failures.ts";
 import { combine } from "../watch/filter.ts";
 import { clusterTagLength, type IdIssuer } from "../watch/positions.ts";
-import type { Timers } from "../../base/runtime/timers.ts";
 import { CallLimits, type AdmissionLimits } from "./call-limits.ts";
 import { Batch, type BatchAnswer, type BatchRequest } from "./batch.ts";
 import type { Call, ListenerParts } from "./call.ts";
@@ -99,21 +98,14 @@ export class Keyspace {
   readonly checks: Pick<Gatekeeper, "map" | "readiness" | "checker" | "check">;
   /** Recognises watch ids that were issued before a data directory was replaced by an old copy. */
   readonly ids: IdIssuer;
-  readonly #usage: Usage | undefined;
-  readonly #router: KeyspaceOptions["router"];
+  readonly #options: KeyspaceOptions;
   readonly #gatekeeper: Gatekeeper;
   readonly #moments: Moments;
-  readonly #clock: () => number;
-  readonly #timers: Timers;
-  readonly #restore: KeyspaceOptions["restore"];
-  readonly #clusterId: KeyspaceOptions["clusterId"];
-  readonly #leaderAddress: KeyspaceOptions["leaderAddress"];
 
   constructor(options: KeyspaceOptions) {
     this.limits = options.limits;
     this.ids = options.ids;
-    this.#usage = options.usage;
-    this.#router = options.router;
+    this.#options = options;
     this.callLimits = new CallLimits(options.limits, options.budget, options.onRefused);
     this.rightsMonitor = new RightsMonitor(options.access, options.timers);
     this.#gatekeeper = new Gatekeeper({ ...options, rightsMonitor: this.rightsMonitor });
@@ -121,11 +113,6 @@ export class Keyspace {
     this.large = options.large(this.#gatekeeper);
     this.deletions = new DeletionLog({ onEvent: () => {}, ...options });
     this.#moments = new Moments(options.router);
-    this.#clock = options.clock;
-    this.#timers = options.timers;
-    this.#restore = options.restore;
-    this.#clusterId = options.clusterId;
-    this.#leaderAddress = options.leaderAddress;
   }
 
   /**
@@ -133,19 +120,20 @@ export class Keyspace {
    * so, because a command of too high a level is refused, and not misunderstood.
    */
   get hasJobStarts(): boolean {
-    return !this.#router.hasTable || hasFeature(this.#gatekeeper.map.featureLevel, "job_starts");
+    const { router } = this.#options;
+    return !router.hasTable || hasFeature(this.#gatekeeper.map.featureLevel, "job_starts");
   }
 
   /** Names the history to which the positions of a new watch belong; see `encodePositions`. */
   get lineage(): string {
-    const mark = this.#restore();
+    const mark = this.#options.restore();
     // A restore may end while the watch starts. No earlier position must count then.
     return isRestoring(mark) ? "0" : (mark?.lineage ?? "");
   }
 
   /** A short form of the cluster's id, or null while this node has no map. */
   get clusterTag(): string | null {
-    return this.#clusterId()?.slice(0, clusterTagLength) ?? null;
+    return this.#options.clusterId()?.slice(0, clusterTagLength) ?? null;
   }
 
   /** The tag for new watch ids and cursors. It is empty while a node may not understand it. */
@@ -157,13 +145,13 @@ export class Keyspace {
   /** Returns the options for the calls of one listener; see `ListenerParts`. */
   listener(timeoutMs: number, closing: AbortSignal): ListenerParts {
     const { callLimits } = this;
-    const usage = this.#usage;
-    return { callLimits, usage, clock: this.#clock, timers: this.#timers, timeoutMs, closing };
+    const { usage, clock, timers } = this.#options;
+    return { callLimits, usage, clock, timers, timeoutMs, closing };
   }
 
   /** Returns the HTTP address of the node that leads the shard of a key, or null if unknown. */
   leaderAddressOf(key: Uint8Array): string | null {
-    return this.#leaderAddress(this.#gatekeeper.map.shardOf(checkedKey(key, this.limits)));
+    return this.#options.leaderAddress(this.#gatekeeper.map.shardOf(checkedKey(key, this.limits)));
   }
 
   /**

@@ -8,7 +8,7 @@ import {
   type UploadName,
   type UploadStage,
 } from "../../../storage/commands/large-commands.ts";
-import { ServiceError } from "../../base/api/errors.ts";
+import { ignoreServiceError } from "../../base/api/errors.ts";
 import { ownContext, type RequestContext } from "../../base/api/service.ts";
 import type { Router } from "../../routing/router.ts";
 
@@ -78,10 +78,7 @@ export class UploadCleanup {
     try {
       return await request(ownContext(this.#clock() + requestMs, { signal: this.#stop.signal }));
     } catch (error) {
-      if (error instanceof ServiceError) {
-        return null;
-      }
-      throw error;
+      return ignoreServiceError(error);
     }
   }
 }

@@ -7,31 +7,11 @@ import type {
 } from "../../../storage/commands/commands.ts";
 import type { QueueJobState } from "../../../storage/commands/job-state.ts";
 import type { LargeValue } from "../../../storage/commands/large-manifest.ts";
-import type { QueryResultOf } from "../../../storage/commands/queries.ts";
-import type { Consistency, Served } from "../../base/api/service.ts";
 import type { Call } from "../keyspace/call.ts";
-import type { LargeValues } from "../keyspace/large-values.ts";
-import type { SizeLimits } from "../keyspace/limits.ts";
-import type { LockListRequest, LockPage } from "../keyspace/locks.ts";
-import type { CommandRequest } from "../keyspace/operations.ts";
-import type { CommandAnswer } from "../keyspace/results.ts";
+import type { Keyspace } from "../keyspace/keyspace.ts";
 
 /** The parts of the keyspace that move a key. */
-export interface KeyMover {
-  readonly limits: SizeLimits;
-  readonly large: LargeValues;
-  execute<Request extends CommandRequest>(
-    request: Request,
-    call: Call,
-    idempotency?: IdempotencyKey | null,
-  ): Promise<CommandAnswer<Request["type"]>>;
-  query(
-    query: { type: "get"; key: Uint8Array },
-    consistency: Consistency,
-    call: Call,
-  ): Promise<Served<QueryResultOf<"get">>>;
-  listLocks(request: LockListRequest, call: Call): Promise<LockPage>;
-}
+export type KeyMover = Pick<Keyspace, "limits" | "large" | "execute" | "query" | "listLocks">;
 
 /** A key, the record that was read from it, and its new name. */
 export interface KeyMove {

@@ -1,5 +1,5 @@
 import { allLanes, lockOfLanes } from "../../../storage/commands/lock-commands.ts";
-import { ServiceError } from "../../base/api/errors.ts";
+import { ignoreServiceError } from "../../base/api/errors.ts";
 import { ownContext, type RequestContext } from "../../base/api/service.ts";
 import type { Router } from "../../routing/router.ts";
 
@@ -66,29 +66,24 @@ export async function inLane<T>(
     served: null,
   };
   // The first check needs no write, and finds the lane busy for as long as a suspect runs.
-  if (!(await isFree(own(shortStepMs)).catch(unlessRefused))) {
+  if (!(await isFree(own(shortStepMs)).catch(ignoreServiceError))) {
     return null;
   }
   const acquire = { type: "lock_acquire", ...holder, ...options } as const;
-  const locked = await router.execute(holder.lock, acquire, own(stepMs), null).catch(unlessRefused);
+  const locked = await router
+    .execute(holder.lock, acquire, own(stepMs), null)
+    .catch(ignoreServiceError);
   const result = locked?.value.result;
   if (result?.type !== "lock_held") {
     return null;
   }
   // After an error from here on, a claim may be under way. The lock then stays until it expires.
-  const isStillFree = await isFree(own(stepMs)).catch(unlessRefused);
+  const isStillFree = await isFree(own(stepMs)).catch(ignoreServiceError);
   if (isStillFree === null) {
     return null;
   }
   const claimed = isStillFree ? await claim(lane) : null;
   const release = { type: "lock_release", ...holder, token: result.token } as const;
-  await router.execute(holder.lock, release, own(shortStepMs), null).catch(unlessRefused);
+  await router.execute(holder.lock, release, own(shortStepMs), null).catch(ignoreServiceError);
   return claimed;
-}
-
-function unlessRefused(error: unknown): null {
-  if (error instanceof ServiceError) {
-    return null;
-  }
-  throw error;
 }

@@ -1,6 +1,7 @@
-import { type NodeId, Revision, type ShardId } from "../../../cluster/types.ts";
-import { CodecError, decodeWith, encodeWith } from "../../../storage/codec/wire-codec.ts";
+import type { NodeId, Revision, ShardId } from "../../../cluster/types.ts";
+import * as field from "../../../storage/codec/fields.ts";
 import type { Timers } from "../../base/runtime/timers.ts";
+import { formOf } from "../../routing/peer-calls.ts";
 import type { WatchReader } from "./reader.ts";
 import type { WatchHub } from "./hub.ts";
 
@@ -29,6 +30,12 @@ export interface LockWakeupsOptions {
  * which is a smaller number.
  */
 const pollMark = 0x4c;
+const placeField = field.struct<LockPlace>({
+  lock: field.bytes,
+  owner: field.text,
+  asked: field.revision,
+});
+const placeForm = formOf(field.versioned("a poll that waits for a lock", pollMark, placeField));
 /** Time after which a poll is answered even if the lock has not passed to the request. */
 const pollWaitMs = 10_000;
 /** Additional time for the answer of another node to arrive. */
@@ -93,7 +100,7 @@ export class LockWakeups {
    * the poll is malformed.
    */
   async answer(shard: ShardId, bytes: Uint8Array): Promise<Uint8Array | null> {
-    const place = decodePlace(bytes);
+    const place = placeForm.decode(bytes);
     if (this.#options.access.source(shard) === null || this.#polls.size >= this.#options.pollsMax) {
       return null;
     }
@@ -147,7 +154,7 @@ export class LockWakeups {
     const answer =
       to === null
         ? Promise.resolve(null)
-        : access.ask(to, shard, encodePlace(place), pollWaitMs + pollGraceMs);
+        : access.ask(to, shard, placeForm.encode(place), pollWaitMs + pollGraceMs);
     const answered = await Promise.race([answer, over.then(() => "over" as const)]);
     if (answered === null) {
       this.#next += 1;
@@ -166,22 +173,4 @@ export class LockWakeups {
 /** Returns whether a poll from another node waits for a lock. Other polls wait for changes. */
 export function isWakeupPoll(poll: Uint8Array): boolean {
   return poll[0] === pollMark;
-}
-
-function encodePlace({ lock, owner, asked }: LockPlace): Uint8Array {
-  return encodeWith((writer) => {
-    writer.u8(pollMark);
-    writer.bytes(lock);
-    writer.string(owner);
-    writer.varuint(asked);
-  }, undefined);
-}
-
-function decodePlace(bytes: Uint8Array): LockPlace {
-  return decodeWith((reader) => {
-    if (reader.u8() !== pollMark) {
-      throw new CodecError("malformed", "not a poll that waits for a lock");
-    }
-    return { lock: reader.bytes(), owner: reader.string(), asked: Revision(reader.varuint()) };
-  }, bytes);
 }

@@ -1,21 +1,18 @@
 import { messageOf } from "../../../../cluster/errors.ts";
 import type { ArcMove } from "../../../../cluster/sharding/arcs.ts";
-import type { ClusterMap } from "../../../../cluster/sharding/cluster-map.ts";
 import { isActive, type Reconfiguration } from "../../../../cluster/sharding/reconfiguration.ts";
 import { isPublished } from "../../../../cluster/sharding/shard-changes.ts";
-import type { MapCommand, MetaOutcome } from "../../../../storage/commands/meta-commands.ts";
-import type { Log } from "../../../base/runtime/log.ts";
 import type { Alignment } from "../arcs/alignment.ts";
 import type { ArcMoveControl, ArcMoveEnd, ArcMoveProgress } from "../arcs/arc-mover.ts";
+import type { LeaderLoopOptions } from "../replicas/background-loop.ts";
 
 /** The dependencies of `ArcRunner`. */
-export interface ArcRunnerOptions {
-  readonly log: Log;
-  readonly clock: () => number;
-  readonly map: () => ClusterMap | null;
+export interface ArcRunnerOptions extends Pick<
+  LeaderLoopOptions,
+  "log" | "clock" | "map" | "propose"
+> {
   readonly alignment: Pick<Alignment, "allows" | "signal">;
   readonly reconfigurations: () => readonly Reconfiguration[];
-  readonly propose: (command: MapCommand) => Promise<MetaOutcome>;
   /** Moves the rows and the ownership of arcs. May be repeated at any stage, from any node. */
   readonly runArcMove: (move: ArcMove, control: ArcMoveControl) => Promise<ArcMoveEnd>;
 }

@@ -19,7 +19,7 @@ export function jsonBatchResult(each: BatchResult, requestId: string): object {
     return { op, ...jsonKey(key), ...problemOf(each.error, requestId) };
   }
   if (each.type === "read") {
-    return { op, status: 200, ...jsonKey(key), record: jsonLiveRecord(each.record, true) };
+    return { op, status: 200, ...jsonKey(key), record: jsonLiveRecord(each.record) };
   }
   const { operation, result, isAbridged } = each;
   return {

@@ -7,6 +7,7 @@ import { ServiceError } from "../../../base/api/errors.ts";
 import { isHeaderValue } from "../../../data/keyspace/limits.ts";
 import type { HeaderList } from "../kit/responses.ts";
 import type { KeyMethod } from "../kv/handlers.ts";
+import { isJsonObject } from "../../../base/api/json-shape.ts";
 
 /** Content type of a combined answer. */
 export const combinedType = "application/vnd.flotilla.combined";
@@ -100,19 +101,15 @@ export function isForQueue(path: string): boolean {
 function objectIn(line: string): Readonly<Record<string, unknown>> | null {
   try {
     const value: unknown = JSON.parse(line);
-    return isObject(value) ? value : null;
+    return isJsonObject(value) ? value : null;
   } catch {
     return null;
   }
 }
 
-function isObject(value: unknown): value is Readonly<Record<string, unknown>> {
-  return typeof value === "object" && value !== null && !Array.isArray(value);
-}
-
 function areHeaders(headers: unknown): headers is IncomingHttpHeaders {
   return (
-    isObject(headers) &&
+    isJsonObject(headers) &&
     Object.keys(headers).every((name) => {
       const value = headers[name];
       return partHeaders.has(name) && typeof value === "string" && isHeaderValue(value);

@@ -1,3 +1,5 @@
+import { isJsonObject } from "../../../base/api/json-shape.ts";
+
 type JsonObject = Readonly<Record<string, unknown>>;
 
 /** Returns the current name of a query parameter, if the route has a parameter with that name. */
@@ -18,14 +20,14 @@ const lists = {
  * the caller must validate the result.
  */
 export function currentBody(body: unknown): unknown {
-  if (!isObject(body)) {
+  if (!isJsonObject(body)) {
     return body;
   }
   const current = { ...body };
   for (const [name, translate] of Object.entries(lists)) {
     const list = body[name];
     if (Array.isArray(list)) {
-      current[name] = list.map((each: unknown) => (isObject(each) ? translate(each) : each));
+      current[name] = list.map((each: unknown) => (isJsonObject(each) ? translate(each) : each));
     }
   }
   return current;
@@ -56,8 +58,4 @@ function currentComparison(comparison: JsonObject): JsonObject {
     ...(target === "mod_revision" ? { target: "revision" } : {}),
     ...(isNumber ? { value: String(value) } : {}),
   };
-}
-
-function isObject(value: unknown): value is JsonObject {
-  return typeof value === "object" && value !== null && !Array.isArray(value);
 }

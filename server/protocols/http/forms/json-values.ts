@@ -62,13 +62,10 @@ export function jsonRecord(record: KeyRecord) {
   return { ...jsonContent(record, true), ...jsonMetadata(record) };
 }
 
-/**
- * Converts the metadata of a key and its remaining time to live to JSON, with the value if
- * `withValue` is set. A large value always has its size and digest.
- */
-export function jsonLiveRecord(record: LiveRecord, withValue: boolean) {
+/** Converts a key with its remaining time to live to JSON. A large value has its size and digest. */
+export function jsonLiveRecord(record: LiveRecord) {
   return {
-    ...jsonContent(record, withValue),
+    ...jsonContent(record, true),
     ...jsonMetadata(record),
     expires_in_ms: record.expiresInMs === null ? null : Math.ceil(record.expiresInMs),
   };

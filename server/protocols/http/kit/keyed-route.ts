@@ -1,5 +1,5 @@
 import type { FastifyReply, FastifyRequest, RouteGenericInterface } from "fastify";
-import { ServiceError } from "../../../base/api/errors.ts";
+import { ignoreServiceError } from "../../../base/api/errors.ts";
 import type { KeyedChange } from "../../../base/api/meta-changes.ts";
 import { keyOfUser } from "../../../base/api/principal.ts";
 import { idempotencyOfWhole } from "../forms/conditions.ts";
@@ -63,12 +63,6 @@ export function keyedRoute<Route extends RouteGenericInterface = RouteGenericInt
 
 /** Stores an answer, and resolves to the first stored one. If that fails, resolves to this one. */
 async function firstOf(keyed: KeyedChange, answer: JsonAnswer): Promise<JsonAnswer> {
-  try {
-    return JSON.parse(await keyed.keep(JSON.stringify(answer))) as JsonAnswer;
-  } catch (error) {
-    if (error instanceof ServiceError) {
-      return answer;
-    }
-    throw error;
-  }
+  const kept = await keyed.keep(JSON.stringify(answer)).catch(ignoreServiceError);
+  return kept === null ? answer : (JSON.parse(kept) as JsonAnswer);
 }

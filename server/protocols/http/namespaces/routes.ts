@@ -2,7 +2,7 @@ import type { FastifyRequest } from "fastify";
 import { namespaceBody, type namespaceSchema } from "../../../../cluster/documents/resources.ts";
 import type { Static } from "../../../../cluster/documents/schema.ts";
 import type { NamespaceStatus } from "../../../../storage/namespace/requests.ts";
-import { ServiceError } from "../../../base/api/errors.ts";
+import { ignoreServiceError } from "../../../base/api/errors.ts";
 import type { NamespaceShardRecord } from "../../../base/api/namespaces.ts";
 import type { Call } from "../../../data/keyspace/call.ts";
 import type { Namespaces } from "../../../data/keyspace/namespace-service.ts";
@@ -93,10 +93,7 @@ async function statusOf(
   try {
     return await (await namespaces.open(namespace.name, call)).status(true, call);
   } catch (error) {
-    if (error instanceof ServiceError) {
-      return null;
-    }
-    throw error;
+    return ignoreServiceError(error);
   }
 }
 
