@@ -30,13 +30,8 @@ export function httpServerOf(node: WiredNode): HttpServer {
 /** Builds the server for clients of etcd. Its code is loaded only by this call. */
 export async function loadEtcdServer(node: WiredNode): Promise<EtcdServer> {
   const { etcdServerOf } = await import("./protocols/etcd/services/all.ts");
-  const { config, log, audit, certificates, metrics } = node;
-  const own = {
-    config,
-    log,
-    certificate: certificates.forClients,
-    audit,
-    instruments: metrics.instruments,
-  };
+  const { config, log, audit, certificates } = node;
+  const { instruments } = node.metrics;
+  const own = { config, log, audit, instruments, certificate: certificates.forClients };
   return etcdServerOf(node.cluster, own, node.diagnostics);
 }

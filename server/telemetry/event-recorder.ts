@@ -1,17 +1,12 @@
 import type { ClusterMap, NodeState } from "../../cluster/sharding/cluster-map.ts";
 import type { NodeId, ShardId } from "../../cluster/types.ts";
-import type { Log } from "../base/runtime/log.ts";
-import type { Timers } from "../base/runtime/timers.ts";
+import type { NodeEnv } from "../routing/node-core.ts";
 import type { EventLog } from "./event-log.ts";
 import { OutageLog } from "./outage-log.ts";
 
 /** Dependencies of `EventRecorder`. */
-export interface EventRecorderOptions {
-  readonly nodeId: NodeId;
+export interface EventRecorderOptions extends Pick<NodeEnv, "nodeId" | "log" | "clock" | "timers"> {
   readonly eventLog: EventLog;
-  readonly log: Log;
-  readonly clock: () => number;
-  readonly timers: Timers;
   readonly map: () => ClusterMap | null;
   readonly leaderOf: (shard: ShardId) => NodeId | null;
 }

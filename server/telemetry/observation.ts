@@ -23,14 +23,12 @@ import { hasKeys, isInUse } from "../../cluster/sharding/shard-changes.ts";
 import { metaShard, type NodeId, type ShardId } from "../../cluster/types.ts";
 import { KvStateMachine } from "../../storage/machine/kv-state-machine.ts";
 import { NamespaceMachine } from "../../storage/namespace/namespace-machine.ts";
+import type { NodeCore } from "../routing/node-core.ts";
 import type { FailureDetector } from "./failure-detector.ts";
 import type { DegradationDetector } from "./degradation.ts";
 import { hasCaughtUp, type HealthSnapshot } from "./health.ts";
 import type { ClusterView, NodeView, ShardView } from "../base/api/service.ts";
 import type { Config } from "../base/config/config.ts";
-import type { LeaderTable } from "../routing/leader-table.ts";
-import type { Majorities } from "../routing/majorities.ts";
-import type { MetaShard } from "../routing/meta-shard.ts";
 
 /** A node that is silent for this long is shown as not connected, even if its sockets are open. */
 const silenceMsMax = 1500;
@@ -40,15 +38,13 @@ const measuredReplicasMax = 64;
 const haltShownMs = 5 * 60_000;
 
 /** The dependencies of the observation, from which it reads the state of the node. */
-export interface ObservationOptions {
+export interface ObservationOptions extends Pick<
+  NodeCore,
+  "meta" | "leaders" | "majorities" | "leaderOf"
+> {
   readonly config: Pick<Config, "nodeId" | "featureLevel" | "data" | "shardBytesWarning">;
   readonly directory: Pick<DataDirectory, "space" | "payloads">;
   readonly multiRaft: MultiRaft;
-  readonly meta: MetaShard;
-  readonly leaders: LeaderTable;
-  readonly majorities: Majorities;
-  /** Returns the leader of a shard, or null if this node is not sure of it. */
-  readonly leaderOf: (shard: ShardId) => NodeId | null;
   readonly transport: Transport;
   readonly detector: FailureDetector;
   /** Returns whether a node waits with an old copy of its data directory. */

@@ -1,19 +1,14 @@
 import { isUtf8 } from "node:buffer";
 import { counted } from "../../../cluster/plural.ts";
-import type { AuditLog } from "../../base/access/audit-log.ts";
 import { ServiceError } from "../../base/api/errors.ts";
-import type { ClusterEvent } from "../../base/api/events.ts";
-import type { Timer, Timers } from "../../base/runtime/timers.ts";
+import type { Timer } from "../../base/runtime/timers.ts";
+import type { NodeEnv } from "../../routing/node-core.ts";
 import type { BatchAnswer, DeletionPart } from "./batch.ts";
 import type { Call } from "./call.ts";
 import type { Operation } from "./operations.ts";
 
 /** The dependencies of `DeletionLog`. */
-export interface DeletionLogOptions {
-  readonly audit: AuditLog;
-  readonly onEvent: (event: ClusterEvent) => void;
-  readonly timers: Timers;
-}
+export type DeletionLogOptions = Pick<NodeEnv, "timers" | "audit" | "onEvent">;
 
 /** The requests of one deletion that are not recorded yet. */
 interface Tally {

@@ -73,7 +73,9 @@ export class Upload {
       return { type: "upload_begin", key, id: this.#id, chunks: this.#reserved };
     });
     const id = this.#id;
-    const keeping = repeat(timers, limits.openMs / renewalsPerLifetime, () => this.#keep());
+    const keeping = repeat(timers, limits.openMs / renewalsPerLifetime, () =>
+      this.#sendKeep(this.#reserved),
+    );
     try {
       const large = await this.#sendChunks().catch((error: unknown) => {
         throw notApplied(error);
@@ -186,10 +188,6 @@ export class Upload {
       }
     });
     this.#reserved = chunks;
-  }
-
-  async #keep(): Promise<void> {
-    await this.#sendKeep(this.#reserved);
   }
 
   /** Renews the upload. Resolves to whether its home shard has answered. */

@@ -50,22 +50,15 @@ export interface NodeParts {
   readonly onFatal: (error: Error) => void;
 }
 
-type GivenParts = Pick<
+/** The parts that the process provides. */
+export type ProcessParts = Pick<
   NodeParts,
-  | "config"
-  | "certificates"
-  | "credentials"
-  | "log"
-  | "outputs"
-  | "logsRequests"
-  | "newProcesses"
-  | "version"
-  | "onFatal"
+  "version" | "outputs" | "logsRequests" | "newProcesses" | "onFatal"
 >;
 
 /** Opens the data directory and the other parts. `progress` follows the check of the directory. */
 export async function openParts(
-  given: GivenParts,
+  given: ProcessParts & Pick<NodeParts, "config" | "certificates" | "credentials" | "log">,
   progress: CheckProgress,
   findRunning: DataDirectoryOptions["findRunning"],
 ): Promise<NodeParts> {

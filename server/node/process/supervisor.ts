@@ -189,11 +189,10 @@ export class ProcessSupervisor {
   }
 
   /** Returns the feature level that each process in the cluster has reported. */
-  #levels(): readonly (readonly [number: number, level: number])[] {
-    return [...this.#states].flatMap(([number, state]) => {
-      const level = state.type === "running" ? state.report?.featureLevel : null;
-      return typeof level === "number" ? [[number, level] as const] : [];
-    });
+  #levels(): readonly number[] {
+    return [...this.#states.values()].flatMap((it) =>
+      it.type === "running" ? (it.report?.featureLevel ?? []) : [],
+    );
   }
 
   #sponsor(): JoinSponsor | null {
@@ -340,7 +339,7 @@ export class ProcessSupervisor {
   }
 
   #activity(): Activity {
-    const isHeldBack = this.#levels().every(([, level]) => !hasFeature(level, "machines"));
+    const isHeldBack = this.#levels().every((level) => !hasFeature(level, "machines"));
     const isChecking = [...this.#states.values()].every(({ type }) => type === "due");
     const starting: Activity = { type: "working", text: "starting" };
     const waiting = (text: string): Activity => ({ type: "waiting", text });

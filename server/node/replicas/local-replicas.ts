@@ -1,5 +1,4 @@
 import { MultiRaft } from "../../../cluster/multiraft/multi-raft.ts";
-import type { MultiRaftEvents } from "../../../cluster/multiraft/interfaces/events.ts";
 import type {
   MultiRaftLimits,
   MultiRaftOptions,
@@ -7,7 +6,6 @@ import type {
 } from "../../../cluster/multiraft/interfaces/options.ts";
 import type { StateMachine } from "../../../cluster/multiraft/interfaces/state-machine.ts";
 import type { TermStore } from "../../../cluster/multiraft/interfaces/term-history.ts";
-import type { Transport } from "../../../cluster/multiraft/interfaces/transport.ts";
 import {
   type FeatureLevel,
   firstFeatureLevel,
@@ -34,7 +32,7 @@ import { RowCache } from "../../../storage/state/row-cache.ts";
 import { stateLimits } from "../../../storage/state/state-limits.ts";
 import type { Config } from "../../base/config/config.ts";
 import type { Shortage } from "../../routing/failures.ts";
-import type { NodeReplicas } from "../../routing/node-core.ts";
+import type { NodeEnv, NodeReplicas } from "../../routing/node-core.ts";
 import type { WatchHub } from "../../data/watch/hub.ts";
 import { archiverOf } from "../../base/config/backups.ts";
 import { FeedStamps } from "./feed-stamps.ts";
@@ -55,12 +53,12 @@ export interface ReplicasHome {
 }
 
 /** The dependencies of the Raft groups. */
-export interface LocalReplicasOptions {
-  readonly config: Config;
+export interface LocalReplicasOptions
+  extends
+    Pick<NodeEnv, "config" | "clock" | "wallClock" | "schedule" | "random">,
+    Pick<MultiRaftOptions, "transport" | "events" | "inBackground" | "after" | "loadOf" | "space"> {
   readonly home: ReplicasHome;
-  readonly transport: Transport;
   readonly hub: WatchHub;
-  readonly events: MultiRaftEvents;
   readonly onMap: (map: ClusterMap) => void;
   readonly onReconfigurations: () => void;
   readonly onRestore?: (mark: RestoreMark, before: RestoreMark | null) => void;
@@ -68,13 +66,6 @@ export interface LocalReplicasOptions {
   readonly onExpired?: () => void;
   /** Called when a transaction has unlocked names of a shard; see `KvStateMachineOptions`. */
   readonly onUnlocked?: (shard: ShardId, locks: readonly KeyLock[] | null) => void;
-  readonly clock: () => number;
-  readonly wallClock: () => number;
-  readonly schedule: (run: () => void) => void;
-  readonly inBackground: MultiRaftOptions["inBackground"];
-  readonly after: MultiRaftOptions["after"];
-  readonly random: () => number;
-  readonly loadOf: MultiRaftOptions["loadOf"];
   /** Whether the entries of some shard are traced. */
   readonly isTraced?: () => boolean;
   /** Is told of new revisions of namespaces, for which reads and watches wait. */
@@ -83,7 +74,6 @@ export interface LocalReplicasOptions {
     isAwaited(shard: ShardId): boolean;
     reached(shard: ShardId, revision: number): void;
   };
-  readonly space: MultiRaftOptions["space"];
 }
 
 /**

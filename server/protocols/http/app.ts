@@ -4,17 +4,12 @@ import type { Socket } from "node:net";
 import fastify, { type FastifyInstance, type FastifyReply, type FastifyRequest } from "fastify";
 import type { LiveCertificate } from "../../../cluster/transport/certificate.ts";
 import { isClosedForWrites } from "../../../storage/commands/closure.ts";
-import type { AccessControl } from "../../base/access/access-control.ts";
 import type { AuditLog } from "../../base/access/audit-log.ts";
 import type { NodeToken } from "../../base/access/node-token.ts";
 import type { Budget } from "../../base/budget/budget.ts";
-import type { Config } from "../../base/config/config.ts";
 import { type ErrorCode, ServiceError } from "../../base/api/errors.ts";
-import type { Log } from "../../base/runtime/log.ts";
 import type { Tracer } from "../../base/tracing/tracing.ts";
-import type { Keyspace } from "../../data/keyspace/keyspace.ts";
 import type { Namespaces } from "../../data/keyspace/namespace-service.ts";
-import type { QueueService } from "../../data/queues/queues.ts";
 import type { NodeDiagnostics } from "../../telemetry/diagnostics.ts";
 import type { RequestObserver } from "../../telemetry/request-observer.ts";
 import { charge, chargeFailure } from "./kit/charges.ts";
@@ -62,26 +57,15 @@ import { holdPayload } from "./kit/responses.ts";
 import { probeRoutes } from "./node/probe-routes.ts";
 import { requireAccessRules } from "./kit/route-access.ts";
 import type { RouteKit, Routes } from "./kit/route-kit.ts";
-import type { ClusterService } from "../../base/api/service.ts";
 import { lazyValidation, noCompilers } from "./kit/validation.ts";
 import { misplacedState, terraformMethods, terraformRoutes } from "./terraform/routes.ts";
 import { watchRoutes } from "./watch/routes.ts";
 
 /** The parts of a node that the HTTP server uses. */
-export interface AppOptions {
-  readonly keyspace: Keyspace;
-  readonly queues: QueueService;
+export interface AppOptions extends Omit<RouteKit, "gate" | "heartbeats" | "connections"> {
   readonly namespaces: Namespaces;
-  readonly service: ClusterService;
-  /** Checks the tokens and the rights of clients. */
-  readonly access: AccessControl;
   readonly audit: AuditLog;
   readonly nodeToken?: NodeToken | null;
-  readonly config: Config;
-  readonly log: Log;
-  readonly version: string;
-  /** Returns the `host:port` at which clients reach this node. */
-  readonly advertisedAddress: () => string;
   /** Certificate for clients. Null if they use no TLS. */
   readonly certificate: LiveCertificate | null;
   /** Counts the memory that the node holds for clients and other nodes. */
@@ -129,19 +113,8 @@ export async function buildApp(options: AppOptions): Promise<App> {
   const connections = connectionsOf(options, onRefused);
   const app = createFastify(options, brokenRequests, connections);
   const gate = new AccessGate(access, keyspace.rightsMonitor, options.audit, options.nodeToken);
-  const kit: RouteKit = {
-    keyspace,
-    queues: options.queues,
-    service,
-    config,
-    log,
-    access,
-    gate,
-    connections,
-    version: options.version,
-    advertisedAddress: options.advertisedAddress,
-    heartbeats: new StreamHeartbeats(config.watchHeartbeatMs),
-  };
+  const heartbeats = new StreamHeartbeats(config.watchHeartbeatMs);
+  const kit: RouteKit = { ...options, gate, connections, heartbeats };
   const filters = { browsers: addFirstHook(app, options, onRefused), gate };
   const silent = silentConnections(app.server);
   app.addHook("preClose", (done) => {
