@@ -3,7 +3,6 @@
  * value, so every client may see it. See cluster/multiraft/replica/README.md.
  */
 export interface Halt {
-  /** Index of the entry. */
   readonly index: number;
   /** Kind of the command that has thrown, such as `increment`. */
   readonly command: string;

@@ -33,8 +33,7 @@ export function isManaged(): boolean {
   return Boolean(process.env["NOTIFY_SOCKET"]);
 }
 
-/** The dependencies of `ServiceManager`. */
-export interface ServiceManagerOptions {
+interface ServiceManagerOptions {
   readonly activity: () => Activity;
   /** Called if the start counts as over although the program does not serve. */
   readonly onWaiting: (text: string) => void;

@@ -6,7 +6,6 @@ export interface ConnectionSettings {
   readonly caSetting: string;
   /** The settings for a client certificate, such as `--cert and --key`. Undefined without any. */
   readonly certificateSetting?: string;
-  /** Whether the connection had a client certificate. */
   readonly hasCertificate?: boolean;
 }
 

@@ -96,7 +96,6 @@ export class MultiRaft {
     }
   }
 
-  /** Returns the replica of a shard on this node, or null. */
   replica(shard: ShardId): Replica | null {
     return this.#replicas.get(shard) ?? null;
   }

@@ -45,7 +45,6 @@ export class Ring {
     }
   }
 
-  /** Returns the shard of `key`. */
   shardOf(key: Uint8Array): ShardId {
     return this.#ownerAt(this.#indexOf(hashOf(key)));
   }

@@ -46,8 +46,7 @@ export type RefusalReason = "certificate" | "secret" | "crowded" | "identity";
 /** Minimum time between two log lines about refused callers. */
 const refusalLogIntervalMs = 1_000;
 
-/** Options of the transport. */
-export interface GrpcTransportOptions {
+interface GrpcTransportOptions {
   /** Address to listen on, as `host:port`. Port 0 selects a free port. */
   readonly listenAddress: string;
   /** Returns the current identity of this node. While it has no cluster id, streams are refused. */

@@ -21,8 +21,7 @@ import { PeerStream, type StreamEnd, type StreamCall } from "./peer-stream.ts";
 import type { ProbeResult } from "./probe.ts";
 import { findStall } from "./stall-check.ts";
 
-/** Options of the link to one peer. */
-export interface PeerLinkOptions {
+interface PeerLinkOptions {
   readonly peer: Peer;
   readonly own: () => Hello;
   readonly verifyPeer: (theirs: Hello) => string | null;
@@ -108,7 +107,6 @@ export class PeerLink {
     this.#address = options.peer.address;
   }
 
-  /** Starts to connect. */
   start(): void {
     this.#tryAfter(0);
   }

@@ -5,8 +5,7 @@ import { parseAddress } from "./probe.ts";
 import { ProofError, proveAsAcceptor, type SecretPolicy } from "./proof.ts";
 import { endAfter } from "./socket-messages.ts";
 
-/** Options of the listener for connections from other nodes. */
-export interface PeerListenerOptions {
+interface PeerListenerOptions {
   /** Rules for proving the cluster secret. Null if every caller is accepted without a proof. */
   readonly secretPolicy: SecretPolicy | null;
   /** Rules for TLS. Null if this node uses none towards other nodes. */

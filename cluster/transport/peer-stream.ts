@@ -21,8 +21,7 @@ export type StreamEnd =
       readonly isAbrupt: boolean;
     };
 
-/** Options of an open stream. */
-export interface PeerStreamOptions {
+interface PeerStreamOptions {
   readonly call: StreamCall;
   /** The TCP connection of the call. Null if it has closed already. */
   readonly socket: Socket | null;

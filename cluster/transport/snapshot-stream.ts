@@ -20,8 +20,7 @@ export class TransportError extends Error {
 /** Up to 0.4.0, only these words tell that a receiver is busy. Such senders still look for them. */
 const earlierBusyTexts = /are being received already|already receives a snapshot/;
 
-/** Options for sending one snapshot. */
-export interface SendSnapshotOptions extends DialOptions {
+interface SendSnapshotOptions extends DialOptions {
   readonly header: SnapshotHeader;
   readonly chunks: AsyncIterable<Uint8Array>;
   readonly signal: AbortSignal;
@@ -79,8 +78,7 @@ export async function sendSnapshot(options: SendSnapshotOptions): Promise<number
   }
 }
 
-/** Options for receiving one snapshot. */
-export interface ReceiveSnapshotOptions {
+interface ReceiveSnapshotOptions {
   readonly call: ServerReadableStream<SnapshotPart, SnapshotResult>;
   readonly answer: sendUnaryData<SnapshotResult>;
   readonly limits: TransportLimits;

@@ -13,9 +13,7 @@ import { Semaphore } from "../base/runtime/semaphore.ts";
 import { KeysLost } from "./damage.ts";
 import type { LocalReads } from "./local-reads.ts";
 
-/** The dependencies of `FreeKeys`. */
-export interface FreeKeysOptions {
-  /** Returns whether the replica on this node leads the shard. */
+interface FreeKeysOptions {
   readonly leads: (shard: ShardId) => boolean;
   readonly localReads: Pick<LocalReads, "confirm" | "awaitTransactions" | "hasOtherVoters">;
   readonly machine: (shard: ShardId) => KvStateMachine | null;

@@ -10,8 +10,7 @@ export interface CountedReplica {
   readonly count: KeyCount;
 }
 
-/** The dependencies of `KeyCounter`. */
-export interface KeyCounterOptions {
+interface KeyCounterOptions {
   readonly replicas: () => readonly CountedReplica[];
   readonly clock: () => number;
   readonly timers: Timers;

@@ -6,11 +6,9 @@ import { isPrepared } from "../../storage/transactions/transaction-steps.ts";
 import { type KeyLock, locksFor } from "../../storage/transactions/key-locks.ts";
 import type { Timers } from "../base/runtime/timers.ts";
 
-/** The dependencies of `KeyQueues`. */
-export interface KeyQueuesOptions {
+interface KeyQueuesOptions {
   /** Returns the state machine of a shard that this node leads, otherwise null. */
   readonly led: (shard: ShardId) => KvStateMachine | null;
-  /** Returns whether a shard has lost its majority. */
   readonly isLost: (shard: ShardId) => boolean;
   readonly timers: Timers;
 }

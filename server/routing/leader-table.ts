@@ -112,7 +112,6 @@ export class LeaderTable {
     }
   }
 
-  /** Wakes all waiting requests. */
   wakeAll(): void {
     for (const shard of [...this.#waiting.keys()]) {
       this.#wake(shard);

@@ -22,8 +22,7 @@ import { keyLocked, lockWaitMs, readNotConfirmed, tooManyReads } from "./failure
 import { maxStalenessOf, takesAnyAge } from "./forwarded-query.ts";
 import type { Majorities } from "./majorities.ts";
 
-/** The dependencies of local reads. */
-export interface LocalReadsOptions {
+interface LocalReadsOptions {
   readonly multiRaft: MultiRaft;
   readonly machine: (shard: ShardId) => KvStateMachine | null;
   readonly majorities: Majorities;

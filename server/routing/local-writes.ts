@@ -9,8 +9,7 @@ import { lockWaitMs, type Shortage } from "./failures.ts";
 import type { KeyQueues, QueueTurn } from "./key-queues.ts";
 import { bytesHeldFor, weightOf } from "./routed-write.ts";
 
-/** The dependencies of `LocalWrites`. */
-export interface LocalWritesOptions {
+interface LocalWritesOptions {
   readonly machine: (shard: ShardId) => KvStateMachine | null;
   readonly queues: Pick<KeyQueues, "enter">;
   /** Returns what the shard lacks to apply a command, or null. */

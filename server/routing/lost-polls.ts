@@ -5,8 +5,7 @@ import { unlessMalformed } from "../../storage/codec/wire-codec.ts";
 import type { Forwarder } from "./forwarder.ts";
 import { formOf } from "./peer-calls.ts";
 
-/** The dependencies of `LostPollDetector`. */
-export interface LostPollDetectorOptions {
+interface LostPollDetectorOptions {
   readonly forwarder: Pick<Forwarder, "call" | "waiting" | "giveUp">;
   readonly isReachable: (peer: NodeId) => boolean;
   /** A peer that answers no roll call for this time counts as unresponsive. */

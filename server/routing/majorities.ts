@@ -2,13 +2,11 @@ import type { Halt } from "../../cluster/halt.ts";
 import type { Configuration, NodeId, ShardId } from "../../cluster/types.ts";
 import type { Timer, Timers } from "../base/runtime/timers.ts";
 
-/** The dependencies of `Majorities`. */
-export interface MajoritiesOptions {
+interface MajoritiesOptions {
   readonly nodeId: NodeId;
   /** Returns the members of a shard's group if this node has a working replica, otherwise null. */
   readonly groupOf: (shard: ShardId) => Pick<Configuration, "voters" | "votersOutgoing"> | null;
   readonly isReachable: (peer: NodeId) => boolean;
-  /** Returns why a shard has halted, or null. */
   readonly haltOf: (shard: ShardId) => Halt | null;
   /** Returns whether too many of these voters have full disks for a majority to store data. */
   readonly isDiskLow: (voters: readonly NodeId[]) => boolean;
@@ -157,7 +155,6 @@ export class Majorities {
     return voters.length === 0 || absent.length * 2 < voters.length;
   }
 
-  /** Returns why a shard has halted, or null. */
   haltOf(shard: ShardId): Halt | null {
     return this.#options.haltOf(shard);
   }

@@ -36,8 +36,7 @@ import {
   isReplaced,
 } from "../../storage/commands/closure.ts";
 
-/** The dependencies of `MetaShard`. */
-export interface MetaShardOptions {
+interface MetaShardOptions {
   readonly replicas: {
     readonly multiRaft: MultiRaft;
     readonly metaMachine: MetaStateMachine | null;
@@ -125,7 +124,6 @@ export class MetaShard {
     return this.map === null ? null : (this.#machine?.access ?? null);
   }
 
-  /** Returns whether this node leads the meta shard. */
   readonly isLedHere = (): boolean =>
     this.#options.replicas.multiRaft.replica(metaShard)?.raft.isLeader ?? false;
 

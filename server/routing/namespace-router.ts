@@ -7,8 +7,7 @@ import type { RequestWindow } from "./request-window.ts";
 import type { RetryLoop } from "./retry-loop.ts";
 import { bytesHeldFor, type CommandEncoder, RoutedWrite } from "./routed-write.ts";
 
-/** The dependencies of `NamespaceRouter`. */
-export interface NamespaceRouterOptions {
+interface NamespaceRouterOptions {
   readonly nodeId: NodeId;
   readonly window: RequestWindow;
   readonly attempts: AttemptSender;

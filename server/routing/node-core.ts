@@ -80,7 +80,6 @@ export interface NodeEnv {
 export interface NodeReplicas {
   readonly multiRaft: MultiRaft;
   readonly store: DatabaseLogStore;
-  /** Memory of this node for the deadlines of keys. */
   readonly keyDeadlineBytesMax: number;
   /** Returns the state of a data shard with all committed entries, or null without a replica. */
   machine(shard: ShardId): KvStateMachine | null;

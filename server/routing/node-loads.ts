@@ -9,11 +9,9 @@ import {
 } from "../base/api/node-load.ts";
 import type { PeerCall, PeerCalls } from "./peer-calls.ts";
 
-/** The dependencies of `NodeLoads`. */
-export interface NodeLoadsOptions {
+interface NodeLoadsOptions {
   readonly nodeId: NodeId;
   readonly peers: PeerCalls;
-  /** Measures the load of this node. */
   readonly own: (withReport: boolean) => NodeLoad;
   /** Returns the sizes of the replicas of this node, as far as they are counted. */
   readonly sizes?: () => readonly ShardSize[];
@@ -65,7 +63,6 @@ export class NodeLoads {
     options.peers.serve(loadCall, (addition) => this.own(addition));
   }
 
-  /** Measures the load of this node. */
   own(addition: Addition = false): NodeLoad {
     const { own, sizes, usage } = this.#options;
     if (addition === "usage") {

@@ -41,8 +41,7 @@ export interface NamespaceAnswerer {
   answer(request: ForwardRequest): Promise<Uint8Array | null>;
 }
 
-/** The dependencies of the request server. */
-export interface RequestServerOptions extends ProposeOptions {
+interface RequestServerOptions extends ProposeOptions {
   readonly localReads: LocalReads;
   readonly freeKeys: FreeKeys;
   readonly rights: ClientRights;

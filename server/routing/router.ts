@@ -166,7 +166,6 @@ export class Router {
     }
   }
 
-  /** Runs a command on the given shard. */
   executeShard(
     shard: ShardId,
     command: Command,

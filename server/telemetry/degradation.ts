@@ -16,8 +16,7 @@ const stallMs = 50;
 const slowSyncMs = 750;
 const askEveryMs = 2000;
 
-/** The dependencies of `DegradationDetector`. */
-export interface DegradationDetectorOptions {
+interface DegradationDetectorOptions {
   readonly tickMs: number;
   readonly clock: () => number;
   readonly links: () => ReadonlyMap<NodeId, LinkCounts>;
@@ -71,7 +70,6 @@ export class DegradationDetector {
     return this.#links.get(peer)?.isUnstable === true;
   }
 
-  /** Records the round trip of a frame. */
   heard(peer: NodeId, roundTripMs: number): void {
     const link = this.#links.get(peer);
     if (link === undefined) {

@@ -19,8 +19,7 @@ import { parseTraceparent } from "../base/tracing/trace-context.ts";
 /** The health, metrics and slow requests of the node, as the HTTP routes need them. */
 export type NodeDiagnostics = Omit<Diagnostics, keyof RequestObserver>;
 
-/** The dependencies of `Diagnostics`. */
-export interface DiagnosticsOptions {
+interface DiagnosticsOptions {
   readonly config: Config;
   readonly log: Log;
   readonly logsRequests: () => boolean;

@@ -4,8 +4,7 @@ import type { NodeEnv } from "../routing/node-core.ts";
 import type { EventLog } from "./event-log.ts";
 import { OutageLog } from "./outage-log.ts";
 
-/** Dependencies of `EventRecorder`. */
-export interface EventRecorderOptions extends Pick<NodeEnv, "nodeId" | "log" | "clock" | "timers"> {
+interface EventRecorderOptions extends Pick<NodeEnv, "nodeId" | "log" | "clock" | "timers"> {
   readonly eventLog: EventLog;
   readonly map: () => ClusterMap | null;
   readonly leaderOf: (shard: ShardId) => NodeId | null;

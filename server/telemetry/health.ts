@@ -19,7 +19,6 @@ export interface HealthSnapshot {
   readonly isReader?: boolean;
   /** All shards with keys and all open namespaces, on whichever nodes they are. */
   readonly shards: readonly ShardHealth[];
-  /** Whether the meta shard has lost its majority. */
   readonly isMetaLost: boolean;
   readonly replicas: readonly ReplicaHealth[];
   /** Shards of which this node should have a replica, and has no working one. */

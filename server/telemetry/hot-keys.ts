@@ -10,8 +10,7 @@ export interface HotKey {
   readonly shardShare: number;
 }
 
-/** The dependencies of `HotKeys`. */
-export interface HotKeysOptions {
+interface HotKeysOptions {
   readonly clock: () => number;
   readonly random: () => number;
 }

@@ -17,8 +17,7 @@ export interface LoadInterval extends Work {
 /** The intervals of each node, oldest first. Null for a node that did not answer. */
 export type HistoryByNode = ReadonlyMap<NodeId, readonly LoadInterval[] | null>;
 
-/** The dependencies of `LoadHistory`. */
-export interface LoadHistoryOptions extends Pick<NodeCore, "peers" | "levelOf"> {
+interface LoadHistoryOptions extends Pick<NodeCore, "peers" | "levelOf"> {
   readonly nodeId: NodeId;
   /** Returns all nodes of the cluster map, also this one. */
   readonly members: () => readonly NodeId[];

@@ -5,8 +5,7 @@ import type { NodeCore } from "../routing/node-core.ts";
 import { decodeJson } from "../base/api/json-shape.ts";
 import { bytesForm, type PeerCall } from "../routing/peer-calls.ts";
 
-/** The dependencies of `SharedEvents`. */
-export interface SharedEventsOptions extends Pick<NodeCore, "peers" | "levelOf"> {
+interface SharedEventsOptions extends Pick<NodeCore, "peers" | "levelOf"> {
   readonly nodeId: NodeId;
   /** Returns all nodes of the cluster map, also this one. */
   readonly members: () => readonly NodeId[];

@@ -17,8 +17,7 @@ import {
   reportOf,
 } from "./wrong-rows.ts";
 
-/** Dependencies of `DigestCheck`. */
-export interface DigestCheckHost extends GroupsHost {
+interface DigestCheckHost extends GroupsHost {
   tell(to: NodeId, digest: ShardDigest): void;
   wake(replica: Replica): void;
   isReachable(peer: NodeId): boolean;

@@ -209,9 +209,7 @@ export interface FoundingProposal {
 
 /** Instance that a cluster map contains for a node id. */
 export interface RecordedInstance {
-  /** Feature level of the map. */
   readonly featureLevel: FeatureLevel;
-  /** Epoch of the map. */
   readonly epoch: number;
   /** Null if the map does not contain the node. */
   readonly instanceId: string | null;

@@ -23,7 +23,6 @@ export class IdleGroups {
     return this.#awake;
   }
 
-  /** Resumes the ticks of a replica. */
   resumeTicks(replica: Replica): void {
     this.#awake.add(replica);
   }

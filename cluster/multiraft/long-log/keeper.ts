@@ -10,8 +10,7 @@ const periodMs = 20_000;
  */
 const large = { bytes: 32 * 1024 * 1024, periodMs: 2000 };
 
-/** Dependencies of `LongLogKeeper`. */
-export interface KeeperHost extends Pick<GroupsHost, "options" | "replicas"> {
+interface KeeperHost extends Pick<GroupsHost, "options" | "replicas"> {
   /** Returns whether a peer is connected and sends frames. */
   isInContact(peer: NodeId): boolean;
   /** Returns whether a member gets no long log, even if it is away or behind. */

@@ -6,8 +6,7 @@ import type { GroupsHost } from "../peers/groups-host.ts";
 import { Replica } from "../replica/replica.ts";
 import type { TurnLoop } from "../turn/turn-loop.ts";
 
-/** Dependencies of `HostedReplicas`. */
-export interface HostedReplicasHost extends Pick<GroupsHost, "options" | "state"> {
+interface HostedReplicasHost extends Pick<GroupsHost, "options" | "state"> {
   readonly turn: TurnLoop;
   /** Called when a replica has been opened. */
   opened(replica: Replica): void;

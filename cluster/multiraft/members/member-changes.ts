@@ -9,8 +9,7 @@ import type { Replica } from "../replica/replica.ts";
 import type { HostedReplicas } from "./hosted-replicas.ts";
 import { nextConfiguration } from "./next-configuration.ts";
 
-/** Dependencies of `MemberChanges`. */
-export interface MemberChangesHost extends GroupsHost {
+interface MemberChangesHost extends GroupsHost {
   readonly handOvers: HandOvers;
   readonly hosted: HostedReplicas;
 }

@@ -6,7 +6,6 @@ import type { Peers } from "./peers.ts";
 
 /** The state that concerns all groups of a node. Only `MultiRaft` changes it. */
 export interface GroupsState {
-  /** Epoch of the cluster map. */
   epoch: number;
   /** The replicas that this map wants. */
   desired: ReadonlyMap<ShardId, DesiredReplicas>;
@@ -22,7 +21,6 @@ export interface GroupsHost {
   readonly options: MultiRaftOptions;
   readonly state: Readonly<GroupsState>;
   readonly peers: Peers;
-  /** Returns the replica of a shard on this node, or null. */
   replica(shard: ShardId): Replica | null;
   replicas(): IterableIterator<Replica>;
   /** Returns the members that a group should have, or null if the cluster map lacks its shard. */

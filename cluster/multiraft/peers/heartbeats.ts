@@ -4,8 +4,7 @@ import type { Replica } from "../replica/replica.ts";
 import type { GroupsHost } from "./groups-host.ts";
 import { quietTimeouts } from "./quiet-links.ts";
 
-/** Dependencies of `Heartbeats`. */
-export interface HeartbeatsHost extends Pick<GroupsHost, "options" | "replicas"> {
+interface HeartbeatsHost extends Pick<GroupsHost, "options" | "replicas"> {
   peers(): Iterable<NodeId>;
   /** Returns whether a peer needs only rare heartbeats. */
   mayPause(peer: NodeId): boolean;

@@ -8,8 +8,7 @@ export const quietTimeouts = 2;
 /** Number of election timeouts for which a new link is not quiet. It measures its round trip. */
 const firstTimeouts = 8;
 
-/** Dependencies of `QuietLinks`. */
-export interface QuietLinksHost extends GroupsHost {
+interface QuietLinksHost extends GroupsHost {
   /** Returns the ticks since the start, as `Peers` counts them. */
   now(): number;
   /** Sends a frame to a peer soon. */

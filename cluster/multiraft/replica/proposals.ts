@@ -30,7 +30,6 @@ interface Waiting {
   readonly older: Waiting | null;
 }
 
-/** A command in the queue. */
 interface Queued {
   readonly command: Uint8Array;
   readonly done: ProposalDone;

@@ -503,7 +503,6 @@ export class Replica {
     this.state.isTorn = false;
   }
 
-  /** Whether this replica has anything to write. */
   get hasWrite(): boolean {
     return this.hasLogWrite || this.machine.isDirty;
   }

@@ -9,7 +9,6 @@ export interface SnapshotHost extends Pick<
   "nodeId" | "transport" | "limits" | "events" | "clock" | "after" | "loadOf" | "space"
 > {
   readonly isReader: (node: NodeId) => boolean;
-  /** Epoch of the cluster map. */
   readonly epoch: number;
 
   /** Makes a turn handle this shard soon, because Raft has new input. */

@@ -226,7 +226,6 @@ export class SnapshotTransfers {
     return [...this.#sending.values(), ...this.#receptions.running.values()];
   }
 
-  /** Cancels all transfers. */
   stop(): void {
     this.#interrupted.clear();
     this.#receptions.stop();

@@ -3,8 +3,7 @@ import type { MultiRaftOptions } from "../interfaces/options.ts";
 import type { Replica } from "../replica/replica.ts";
 import type { Outbox } from "./outbox.ts";
 
-/** Dependencies of `CommitNotices`. */
-export interface CommitNoticesOptions {
+interface CommitNoticesOptions {
   readonly outbox: Outbox;
   readonly after: MultiRaftOptions["after"];
   /** Makes a turn run soon. */

@@ -7,8 +7,7 @@ import type { Replica } from "../replica/replica.ts";
 /** Maximum number of commands that a leader proposes by itself at a tick, and in a piece. */
 const dueCommandsMax: Readonly<Record<DueScope, number>> = { prompt: 256, all: 128 };
 
-/** Dependencies of `DueProposer`. */
-export interface DueProposerHost extends Pick<GroupsHost, "options" | "state" | "mark"> {
+interface DueProposerHost extends Pick<GroupsHost, "options" | "state" | "mark"> {
   readonly turn: { fail(error: unknown): void };
 }
 

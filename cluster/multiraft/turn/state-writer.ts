@@ -2,8 +2,7 @@ import { assert } from "../../assert.ts";
 import type { MultiRaftOptions } from "../interfaces/options.ts";
 import type { Replica } from "../replica/replica.ts";
 
-/** Dependencies of `StateWriter`. */
-export interface StateWriterHost {
+interface StateWriterHost {
   readonly options: Pick<MultiRaftOptions, "store" | "clock" | "limits">;
   /** Called when the state of these replicas is on disk. */
   written(replicas: readonly Replica[]): void;

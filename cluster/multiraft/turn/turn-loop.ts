@@ -16,8 +16,7 @@ import { CommitNotices } from "./commit-notices.ts";
 import { Outbox } from "./outbox.ts";
 import { StateWriter } from "./state-writer.ts";
 
-/** Dependencies of `TurnLoop`. */
-export interface TurnHost extends Pick<GroupsHost, "options" | "state" | "replica"> {
+interface TurnHost extends Pick<GroupsHost, "options" | "state" | "replica"> {
   /** Called when new shards are on disk, to start their replicas. */
   created(replicas: readonly NewReplica[]): void;
   /** Called when Raft wants to send a snapshot to a peer. */
@@ -346,7 +345,6 @@ export class TurnLoop {
     ];
   }
 
-  /** Writes the changes of this turn. */
   #write(replicas: readonly Replica[]): void {
     if (replicas.length === 0 && this.#creating.length === 0 && this.#removing.length === 0) {
       return;

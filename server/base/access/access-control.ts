@@ -26,8 +26,7 @@ import { noLongerValid, notConfirmed, notSureYet } from "./authorize.ts";
 import { errorOfRefusal, type LoginVerifier, matchesOf, refusalOfLogin } from "./logins.ts";
 import type { RevocationBound } from "./revocation-bound.ts";
 
-/** The dependencies of `AccessControl`. */
-export interface AccessControlOptions {
+interface AccessControlOptions {
   /**
    * Returns the users and roles in this node's replica of the meta shard. Returns null while the
    * replica is empty: before the node has joined its cluster, and while a damaged replica waits for

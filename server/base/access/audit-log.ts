@@ -23,8 +23,7 @@ export interface AuditEntry {
   readonly requestId: string;
 }
 
-/** The parts of a node that the audit log uses. */
-export interface AuditLogOptions {
+interface AuditLogOptions {
   /** Null: nothing is written, and denials are only counted. */
   readonly output: AuditOutput | null;
   /** The node that each line names, if several write to this output. */

@@ -31,7 +31,6 @@ export interface LoginVerifier {
   verify(token: string, client: string): Promise<Login | LoginRefusal>;
   /** Remembers a JWT that has led to a user. */
   accept(token: string, login: Login): void;
-  /** Counts and logs a refusal. */
   refuse(refusal: LoginRefusal, client: string): void;
 }
 

@@ -3,7 +3,6 @@ import type { NodeId, ShardId } from "../../../cluster/types.ts";
 /** An event in the cluster that an operator may want to know about. */
 export interface ClusterEvent {
   readonly kind: ClusterEventKind;
-  /** A sentence that describes the event. */
   readonly detail: string;
   /** The node that the event is about, for example the new leader. */
   readonly nodeId?: NodeId;

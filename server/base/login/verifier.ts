@@ -32,8 +32,7 @@ const checksOfClientMax = 128;
 const keylessMax = 1024;
 const dateMsMax = Date.UTC(9999, 0);
 
-/** The dependencies of `JwtVerifier`. */
-export interface VerifierOptions {
+interface VerifierOptions {
   readonly log: Log;
   readonly wallClock: () => number;
   readonly onChecked: (result: "accepted" | LoginRefusal["cause"]) => void;

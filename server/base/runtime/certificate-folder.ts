@@ -11,8 +11,7 @@ import type { Timer, Timers } from "./timers.ts";
 
 const lookMs = 1000;
 
-/** Options of a certificate folder. */
-export interface CertificateFolderOptions {
+interface CertificateFolderOptions {
   /** Folder with `tls.crt`, `tls.key` and, if other certificates must be checked, `ca.crt`. */
   readonly path: string;
   /** Throws if this node cannot use a certificate. */

@@ -2,8 +2,7 @@ import type { SpaceState } from "../../../cluster/multiraft/interfaces/options.t
 import type { DiskSize, DiskSpace } from "../../../storage/directory/disk-space.ts";
 import type { Log } from "./log.ts";
 
-/** The dependencies of `DiskSpaceMonitor`. */
-export interface DiskSpaceMonitorOptions {
+interface DiskSpaceMonitorOptions {
   readonly space: DiskSpace;
   /** Removes deleted data from the disk. */
   readonly compact: () => Promise<void>;

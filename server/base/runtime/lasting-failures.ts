@@ -42,7 +42,6 @@ export class LastingFailures {
     }
   }
 
-  /** Forgets the failures of `work`. */
   succeeded(work: string): void {
     this.#streaks.delete(work);
   }

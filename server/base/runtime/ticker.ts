@@ -1,7 +1,6 @@
 import type { Timer, Timers } from "./timers.ts";
 
-/** Options of a `Ticker`. */
-export interface TickerOptions {
+interface TickerOptions {
   readonly intervalMs: number;
   /** Returns the time in milliseconds on a monotonic clock. */
   readonly clock: () => number;

@@ -60,7 +60,6 @@ export class EntryTracing {
     }
   }
 
-  /** Whether any entry is being traced. */
   get isActive(): boolean {
     return this.#open.size > 0;
   }

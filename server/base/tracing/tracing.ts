@@ -33,8 +33,7 @@ export interface Sampling {
   readonly ignoresParent: boolean;
 }
 
-/** The settings and dependencies of a tracer. */
-export interface TracerOptions extends Sampling {
+interface TracerOptions extends Sampling {
   /** Receives finished spans. Must not block. */
   readonly export: (span: FinishedSpan) => void;
   /** Returns a random number from 0 (inclusive) to 1 (exclusive). */

@@ -19,8 +19,7 @@ import { inSlices } from "./shards/time-slices.ts";
 import { GroupReports } from "./replicas/group-reports.ts";
 import { storing } from "./replicas/move-steps.ts";
 
-/** The dependencies of the balancer. */
-export interface BalancerOptions extends LeaderLoopOptions {
+interface BalancerOptions extends LeaderLoopOptions {
   readonly reconfigurations: () => readonly Reconfiguration[];
   readonly isConnected: (id: NodeId) => boolean;
 }

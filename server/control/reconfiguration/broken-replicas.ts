@@ -12,8 +12,7 @@ import type { NodeId, ShardId } from "../../../cluster/types.ts";
 import { type ReconfigurationCommand, storing } from "./replicas/move-steps.ts";
 import type { GroupReports } from "./replicas/group-reports.ts";
 
-/** The dependencies of `BrokenReplicas`. */
-export interface BrokenReplicasOptions {
+interface BrokenReplicasOptions {
   readonly clock: () => number;
   readonly isConnected: (id: NodeId) => boolean;
   /** Time after which a replica that does not follow its leader moves to another node. */

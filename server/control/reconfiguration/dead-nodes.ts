@@ -13,8 +13,7 @@ import type { MapCommand } from "../../../storage/commands/meta-commands.ts";
 import type { GroupReports } from "./replicas/group-reports.ts";
 import { storing } from "./replicas/move-steps.ts";
 
-/** The dependencies of `DeadNodeDetector`. */
-export interface DeadNodeDetectorOptions {
+interface DeadNodeDetectorOptions {
   readonly nodeId: NodeId;
   readonly clock: () => number;
   readonly isConnected: (id: NodeId) => boolean;

@@ -17,8 +17,7 @@ import type { DeadNodeDetector } from "./dead-nodes.ts";
 import { type ReconfigurationCommand, nextStep, type StepInputs } from "./replicas/move-steps.ts";
 import { GroupReports } from "./replicas/group-reports.ts";
 
-/** The dependencies of the mover. */
-export interface MoverOptions extends LeaderLoopOptions, Pick<ArcRunnerOptions, "runArcMove"> {
+interface MoverOptions extends LeaderLoopOptions, Pick<ArcRunnerOptions, "runArcMove"> {
   readonly alignment: Alignment;
   readonly reconfigurations: () => readonly Reconfiguration[];
   /** Tells for how long other nodes have been silent. */

@@ -39,7 +39,6 @@ import { ShardCosts } from "./shard-costs.ts";
 import { LocalShards } from "./shards/local-shards.ts";
 import { DeadNodeDetector } from "./dead-nodes.ts";
 
-/** The functions through which the parts of this folder use the node. */
 type ReconfigurationsOptions = ReturnType<typeof optionsOf>;
 
 /** The request says whether the report should have outlines. Older releases ignore it. */
@@ -65,7 +64,6 @@ export class Reconfigurations {
   readonly #balancer: Balancer;
   readonly #costs: ShardCosts;
   readonly #local: LocalShards;
-  /** The newest reconfiguration that this node has seen. */
   #lastSeenId = 0;
   #isLeaving = false;
   /** The map whose namespaces this node has reported last. */

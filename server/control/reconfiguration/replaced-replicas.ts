@@ -6,8 +6,7 @@ import type { NodeId, ShardId } from "../../../cluster/types.ts";
 import { BackgroundLoop, type LoopOptions } from "./replicas/background-loop.ts";
 import { GroupReports } from "./replicas/group-reports.ts";
 
-/** The dependencies of `ReplacedReplicas`. */
-export interface ReplacedReplicasOptions extends LoopOptions {
+interface ReplacedReplicasOptions extends LoopOptions {
   readonly nodeId: NodeId;
   readonly multiRaft: MultiRaft;
   /** See `MultiRaftEvents.onContradicted`. */

@@ -33,11 +33,7 @@ import { noPlaceFor } from "./replicas/move-steps.ts";
 import { GroupReports } from "./replicas/group-reports.ts";
 import type { LeaderLoopOptions } from "./replicas/background-loop.ts";
 
-/** The dependencies of the requests. */
-export interface ReconfigurationRequestsOptions extends Omit<
-  LeaderLoopOptions,
-  "log" | "leadsMeta"
-> {
+interface ReconfigurationRequestsOptions extends Omit<LeaderLoopOptions, "log" | "leadsMeta"> {
   readonly reconfigurations: () => readonly Reconfiguration[];
   readonly isConnected: (id: NodeId) => boolean;
   /** Resolves when this node has caught up with the meta shard, or has waited long enough. */

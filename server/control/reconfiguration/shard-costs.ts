@@ -1,8 +1,7 @@
 import type { Replica } from "../../../cluster/multiraft/replica/replica.ts";
 import type { ShardId } from "../../../cluster/types.ts";
 
-/** The dependencies of `ShardCosts`. */
-export interface ShardCostsOptions {
+interface ShardCostsOptions {
   readonly clock: () => number;
   /** Resolves to the size of a shard on the disk of this node in bytes. */
   readonly sizeOf: (shard: ShardId) => Promise<number>;

@@ -17,7 +17,6 @@ export interface DeletePrefixRequest {
   readonly prefix: Uint8Array;
   /** The `next` of an earlier call, to resume it. Null starts at the first key with the prefix. */
   readonly start: Uint8Array | null;
-  /** Maximum number of keys to delete. */
   readonly limit: number;
   readonly fence: Fence | null;
   readonly idempotency?: IdempotencyKey | null;

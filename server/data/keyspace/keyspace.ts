@@ -274,7 +274,6 @@ export class Keyspace {
     return answer;
   }
 
-  /** Deletes the first keys with a prefix. */
   async deletePrefix(request: DeletePrefixRequest, call: Call): Promise<DeletePrefixResult> {
     const limit = Math.min(request.limit, this.limits.pageItemsMax);
     const { prefix } = request;
@@ -343,7 +342,6 @@ export class Keyspace {
     return holder.token;
   }
 
-  /** Returns one page of the locks with a prefix. */
   async listLocks(request: LockListRequest, call: Call): Promise<LockPage> {
     await this.#gatekeeper.readiness.wait(call.context());
     return listLocks(this.#gatekeeper, request, call);

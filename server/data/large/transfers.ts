@@ -18,11 +18,7 @@ import { Download } from "./download.ts";
 import type { TransferOptions } from "./retries.ts";
 import { tooLarge, Upload } from "./upload.ts";
 
-/** The parts of a node that uploads and downloads use. */
-export interface TransfersOptions extends Omit<
-  TransferOptions,
-  "gatekeeper" | "bytesMax" | "chunkSlots"
-> {
+interface TransfersOptions extends Omit<TransferOptions, "gatekeeper" | "bytesMax" | "chunkSlots"> {
   readonly sizes: SizeLimits;
   /** A name that no other process has or will have. The ids of uploads derive from it. */
   readonly origin: string;

@@ -9,8 +9,7 @@ import { OpenNamespace, type OpenNamespaceOptions } from "./open-namespace.ts";
 import type { ClusterEvent } from "../../base/api/events.ts";
 import { BurstCounter } from "../../base/runtime/bursts.ts";
 
-/** The dependencies of `NamespaceDirectory`. */
-export interface NamespaceDirectoryOptions extends OpenNamespaceOptions {
+interface NamespaceDirectoryOptions extends OpenNamespaceOptions {
   readonly map: () => ClusterMap | null;
   /** Waits until this node has the newest map. Resolves to false if that is not sure. */
   readonly catchUp: () => Promise<boolean>;

@@ -6,10 +6,8 @@ import { ownContext } from "../../base/api/service.ts";
 import type { LocalReads } from "../../routing/local-reads.ts";
 import { namespacesPrefix } from "./rights.ts";
 
-/** The dependencies of `ExposedKeys`. */
-export interface ExposedKeysOptions {
+interface ExposedKeysOptions {
   readonly access: { readonly state: AccessState };
-  /** Returns the names of all namespaces. */
   readonly namespaces: () => readonly string[];
   /** Returns the shards with native keys that this node leads. */
   readonly ledShards: () => readonly ShardId[];

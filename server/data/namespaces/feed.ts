@@ -4,8 +4,7 @@ import { HistoryCursor, type FeedWatcher } from "./cursor.ts";
 import type { EventSource } from "./revisions.ts";
 import { allKeys } from "./rights.ts";
 
-/** The dependencies of a `NamespaceFeed`. */
-export interface NamespaceFeedOptions extends EventSource {
+interface NamespaceFeedOptions extends EventSource {
   readonly timers: Timers;
   /** Throws if the namespace has been deleted. */
   readonly checkExists: () => void;

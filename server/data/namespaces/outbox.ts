@@ -7,8 +7,7 @@ import type { RevisionEvents } from "./revisions.ts";
 /** Returns a message when its turn has come, or null if there is nothing to send. */
 export type PendingMessage = () => WatchMessage | null;
 
-/** The dependencies of an `StreamOutbox`. */
-export interface OutboxOptions {
+interface OutboxOptions {
   readonly send: (message: WatchMessage) => Promise<void> | null;
   /** Counts the memory of the waiting messages. */
   readonly memory: HeldPart;

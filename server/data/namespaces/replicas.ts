@@ -17,8 +17,7 @@ import type { LocalReads } from "../../routing/local-reads.ts";
 import type { NamespaceAnswerer } from "../../routing/request-server.ts";
 import { pause, type Timers } from "../../base/runtime/timers.ts";
 
-/** The dependencies of `NamespaceReplicas`. */
-export interface NamespaceReplicasOptions {
+interface NamespaceReplicasOptions {
   /** Returns the machine of a replica on this node, with all committed entries applied. */
   readonly machine: (shard: ShardId) => NamespaceMachine | null;
   readonly localReads: () => Pick<

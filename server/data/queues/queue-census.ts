@@ -2,8 +2,7 @@ import { latin1Of } from "../../../storage/disk/key-ranges.ts";
 import type { Log } from "../../base/runtime/log.ts";
 import type { JobPage, ListedJob } from "./job-list.ts";
 
-/** The parts of a node that `QueueCensus` uses. */
-export interface QueueCensusOptions {
+interface QueueCensusOptions {
   readonly prefixes: readonly string[];
   /** Returns whether this node is the one that counts. */
   readonly isInCharge: () => boolean;

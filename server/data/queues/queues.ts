@@ -19,8 +19,7 @@ import { moveToDeadLetter, type ExhaustedJob } from "./dead-letters.ts";
 import { checkPolicy } from "./policy.ts";
 import type { TakeRequests } from "./take-requests.ts";
 
-/** The parts of a node that `QueueService` uses. */
-export interface QueueServiceOptions {
+interface QueueServiceOptions {
   readonly keyspace: Keyspace;
   readonly takes: Pick<TakeRequests, "take">;
   readonly work?: Pick<WorkObserver, "onJob"> | null;

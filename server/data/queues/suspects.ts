@@ -3,8 +3,7 @@ import { ignoreServiceError } from "../../base/api/errors.ts";
 import { ownContext, type RequestContext } from "../../base/api/service.ts";
 import type { Router } from "../../routing/router.ts";
 
-/** The parts of a node that `inLane` uses. */
-export interface LaneOptions {
+interface LaneOptions {
   readonly node: {
     readonly router: Pick<Router, "execute" | "queryShard" | "shardsOf" | "lastMove">;
   };

@@ -31,8 +31,7 @@ const doubledBytesMax = 4 * 1024 * 1024;
 /** The bytes of a state that arrive in parts. */
 export type StateParts = Omit<UploadRequest, "put">;
 
-/** The parts of a node that a writer uses. */
-export interface WriterDependencies {
+interface WriterDependencies {
   readonly keyspace: Keyspace;
   readonly log: Log;
   /** Counts a call as an upload, with the buffers of its protocol. Throws at a limit. */

@@ -39,7 +39,6 @@ export interface StateHistory {
   readonly revision: number;
   /** The stored versions, the oldest first. */
   readonly versions: readonly StateVersion[];
-  /** The number of the next version. */
   readonly next: number;
   /** The current state if the newest version has other bytes. */
   readonly unsaved: StateContent | null;

@@ -8,8 +8,7 @@ import { lastMoveOf, remembersSince, type WatchedMove } from "./moves.ts";
 import { positionAt } from "./positions.ts";
 import { type FeedReadOptions, ShardFeed } from "./shard-feed.ts";
 
-/** The dependencies of the feeds of one watch. */
-export interface FeedSetOptions {
+interface FeedSetOptions {
   readonly access: WatchReader;
   readonly hub: Pick<WatchHub, "awaitShard">;
   readonly wanted: WantedChanges;

@@ -13,8 +13,7 @@ export interface LockPlace {
   readonly asked: Revision;
 }
 
-/** The dependencies of `LockWakeups`. */
-export interface LockWakeupsOptions {
+interface LockWakeupsOptions {
   readonly access: Pick<
     WatchReader,
     "shardOf" | "source" | "members" | "isReachable" | "ask" | "pause"

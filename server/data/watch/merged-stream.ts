@@ -20,8 +20,7 @@ import type { WatchReserve } from "./reserve.ts";
 import { type FeedReadOptions, type ShardFeed, tail } from "./shard-feed.ts";
 import { StateSender } from "./state-sender.ts";
 
-/** The dependencies and limits of one watch. */
-export interface MergedStreamOptions {
+interface MergedStreamOptions {
   readonly request: WatchRequest;
   readonly access: WatchReader;
   readonly hub: Pick<WatchHub, "awaitShard">;

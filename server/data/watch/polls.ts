@@ -8,8 +8,7 @@ import type { WatchHub } from "./hub.ts";
 import { movesOf } from "./moves.ts";
 import { indexNeeded, positionAt } from "./positions.ts";
 
-/** The dependencies and limits of the polls. */
-export interface WatchPollsOptions {
+interface WatchPollsOptions {
   readonly access: WatchReader;
   readonly hub: WatchHub;
   readonly timers: Timers;

@@ -8,8 +8,7 @@ import { WatchPolls } from "./polls.ts";
 import { WatchReserve } from "./reserve.ts";
 import { MergedStream, type WatchCounts } from "./merged-stream.ts";
 
-/** The dependencies and limits of the watches. */
-export interface WatchServiceOptions {
+interface WatchServiceOptions {
   readonly access: WatchReader;
   readonly hub: WatchHub;
   readonly timers: Timers;
@@ -19,7 +18,6 @@ export interface WatchServiceOptions {
   readonly stallMs: number;
   /** Maximum number of waiting polls from other nodes, separately for changes and for locks. */
   readonly pollsMax: number;
-  /** Size of the `WatchReserve`. */
   readonly reserveBytes: number;
 }
 

@@ -16,8 +16,7 @@ import { decodeAnswer, encodePoll, type WatchAnswer } from "./codec.ts";
 import { lastMoveOf, movesOf, type ShardMoves } from "./moves.ts";
 import { firstPosition, indexNeeded, positionAt } from "./positions.ts";
 
-/** The dependencies of a feed, its shard and its keys. */
-export interface ShardFeedOptions {
+interface ShardFeedOptions {
   readonly shard: ShardId;
   readonly wanted: WantedChanges;
   readonly access: WatchReader;

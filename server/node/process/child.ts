@@ -6,8 +6,7 @@ import type { Environment } from "../../base/config/variables.ts";
 import { pause, systemTimers } from "../../base/runtime/timers.ts";
 import type { Assignment, JoiningProcesses, ProcessReport } from "./supervised.ts";
 
-/** The dependencies of a `SupervisedChild`. */
-export interface ChildOptions {
+interface ChildOptions {
   readonly assignment: Assignment;
   readonly env: Environment;
   /** The standard output and the standard error of the supervisor. */

@@ -6,8 +6,7 @@ import { delay } from "../../base/runtime/timers.ts";
 import type { Instruments } from "../../telemetry/instruments.ts";
 import type { Scrubber } from "./scrubber.ts";
 
-/** The dependencies of `Compactions`. */
-export interface CompactionsOptions {
+interface CompactionsOptions {
   readonly reclaimers: readonly Reclaimer[];
   readonly scrubber: Pick<Scrubber, "hasFoundDamage" | "verify">;
   /** Frees unused data outside of LevelDB's tables. */

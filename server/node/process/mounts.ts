@@ -10,7 +10,6 @@ interface Mount {
   /** The folder of the file system that appears at `point`. */
   readonly root: string;
   readonly point: string;
-  /** The options of the file system. */
   readonly options: string;
 }
 

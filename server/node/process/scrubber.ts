@@ -7,8 +7,7 @@ import type { Log } from "../../base/runtime/log.ts";
 import { delay } from "../../base/runtime/timers.ts";
 import type { Instruments } from "../../telemetry/instruments.ts";
 
-/** The dependencies of the scrubber. */
-export interface ScrubberOptions {
+interface ScrubberOptions {
   readonly config: Pick<Config, "scrubInterval" | "scrubBytesPerSecond">;
   /** Verifies all files once. */
   readonly pass: () => AsyncIterable<ScrubStep>;

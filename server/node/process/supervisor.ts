@@ -25,12 +25,10 @@ import { ProcessIdentities, type JoinSponsor } from "./process-identities.ts";
 import { checkMounts, checkOwner, isLasting } from "./start-failures.ts";
 import { type Assignment, type ProcessReport, removedExitCode } from "./supervised.ts";
 
-/** The dependencies of the supervisor. */
-export interface SupervisorOptions {
+interface SupervisorOptions {
   readonly config: Config;
   readonly file: SettingsFile;
   readonly numbers: readonly number[];
-  /** The environment of the processes. */
   readonly env: Environment;
   readonly readAgain: () => Promise<ConfigReading>;
 }

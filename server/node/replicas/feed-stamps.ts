@@ -4,8 +4,7 @@ import { metaShard, type ShardId } from "../../../cluster/types.ts";
 import type { FeedStamp } from "../../../storage/commands/entry-payload.ts";
 import type { ArchiveMarks } from "../../base/api/backups.ts";
 
-/** The dependencies of `FeedStamps`. */
-export interface FeedStampsOptions {
+interface FeedStampsOptions {
   /** Returns the settings of continuous backup, or null if it is off in the cluster. */
   readonly settings: () => ArchiverRecord | null;
   /** Returns the size of each feed on this node. */

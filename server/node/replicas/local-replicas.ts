@@ -52,8 +52,7 @@ export interface ReplicasHome {
   readonly space?: { readonly longLogBytes: number };
 }
 
-/** The dependencies of the Raft groups. */
-export interface LocalReplicasOptions
+interface LocalReplicasOptions
   extends
     Pick<NodeEnv, "config" | "clock" | "wallClock" | "schedule" | "random">,
     Pick<MultiRaftOptions, "transport" | "events" | "inBackground" | "after" | "loadOf" | "space"> {

@@ -62,7 +62,6 @@ export interface ClusterNodeOptions extends Omit<
   readonly idleMs?: () => number;
   /** Resolves when a long scan may begin, if the event loop is a real one. */
   readonly beginWork?: (restMs: number) => Promise<void>;
-  /** Measures the load of this node. */
   readonly load: (withReport: boolean) => Omit<NodeLoad, "leaderships">;
   readonly events: ClusterNodeEvents;
   /** Receives measurements of the router and of reads. */

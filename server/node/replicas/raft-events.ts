@@ -84,7 +84,6 @@ export function raftEventsOf(options: ClusterNodeOptions, parts: RaftListeners):
   };
 }
 
-/** Logs that replicas of a shard have different states. */
 function reportDifference(
   log: Log,
   shard: ShardId,

@@ -7,8 +7,7 @@ import type { Config } from "../../base/config/config.ts";
 import type { Log } from "../../base/runtime/log.ts";
 import type { Router } from "../../routing/router.ts";
 
-/** The dependencies of `RowScrub`. */
-export interface RowScrubOptions {
+interface RowScrubOptions {
   readonly config: Pick<Config, "scrubInterval" | "scrubBytesPerSecond" | "acceptWrongRows">;
   readonly replicas: () => Iterable<Replica>;
   readonly router: Pick<Router, "hasTable" | "featureLevel">;

@@ -7,8 +7,7 @@ import type { Log } from "../../base/runtime/log.ts";
 import { systemTimers as timers, type Timer } from "../../base/runtime/timers.ts";
 import { StartupServer } from "./startup-server.ts";
 
-/** The dependencies of `StartupReporter`. */
-export interface StartupReporterOptions {
+interface StartupReporterOptions {
   readonly config: Config;
   readonly certificate: LiveCertificate | null;
   readonly credentials: PeerCredentials;

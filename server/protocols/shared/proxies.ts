@@ -25,7 +25,6 @@ export class TrustedProxies {
     }
   }
 
-  /** Returns whether an address belongs to a trusted proxy. */
   has(address: string | undefined): boolean {
     if (this.#networks === null || address === undefined) {
       return false;

@@ -30,8 +30,7 @@ interface Report {
   readonly facts: NodeFacts;
 }
 
-/** The dependencies of `HealthExaminer`. */
-export interface ExaminerOptions {
+interface ExaminerOptions {
   readonly nodeId: NodeId;
   readonly service: Pick<ClusterService, "cluster" | "restores" | "operations">;
   /** Returns the loads of all nodes, with their reports. */

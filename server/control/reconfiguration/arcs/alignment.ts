@@ -6,8 +6,7 @@ import type { Log } from "../../../base/runtime/log.ts";
 import { pause } from "../../../base/runtime/timers.ts";
 import { AlignmentRound, type RoundOptions } from "./alignment-round.ts";
 
-/** The dependencies of `Alignment`. */
-export interface AlignmentOptions extends RoundOptions {
+interface AlignmentOptions extends RoundOptions {
   readonly recovery: () => Recovery | null;
   readonly log: Log;
 }

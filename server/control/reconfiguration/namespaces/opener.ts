@@ -9,8 +9,7 @@ import { GroupReports } from "../replicas/group-reports.ts";
 import { inSlices } from "../shards/time-slices.ts";
 import { absenceMs, openingStep } from "./opening-steps.ts";
 
-/** The dependencies of `NamespaceOpener`. */
-export interface NamespaceOpenerOptions extends LeaderLoopOptions {
+interface NamespaceOpenerOptions extends LeaderLoopOptions {
   readonly mayTake: (id: NodeId) => boolean;
 }
 

@@ -22,8 +22,7 @@ import type { Log } from "../../../base/runtime/log.ts";
 import { pause } from "../../../base/runtime/timers.ts";
 import { inSlices, type Slicing } from "../shards/time-slices.ts";
 
-/** The dependencies of `NamespaceRequests`. */
-export interface NamespaceRequestsOptions extends Slicing {
+interface NamespaceRequestsOptions extends Slicing {
   readonly map: () => ClusterMap | null;
   readonly mayTake: (id: NodeId) => boolean;
   readonly isDiskLow: (id: NodeId) => boolean;

@@ -35,7 +35,6 @@ export interface CopyReport {
 
 /** Answer of one node to the mover. */
 export interface NodeReport {
-  /** Epoch of the cluster map on the node. */
   readonly epoch: number;
   /** All shards of which the node has a replica, even if the replica was removed from its group. */
   readonly held: readonly ShardId[];

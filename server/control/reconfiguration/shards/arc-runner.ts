@@ -66,7 +66,6 @@ export class ArcRunner {
     this.#onEnd = onEnd;
   }
 
-  /** Whether an attempt runs. */
   get isBusy(): boolean {
     return this.#run?.outcome === null;
   }

@@ -3,8 +3,7 @@ import type { ClusterMap, ShardRecord } from "../../../../cluster/sharding/clust
 import { wasCreated } from "../../../../cluster/sharding/shard-changes.ts";
 import { metaShard, type NodeId, type ShardId } from "../../../../cluster/types.ts";
 
-/** The dependencies of `LocalShards`. */
-export interface LocalShardsOptions {
+interface LocalShardsOptions {
   readonly nodeId: NodeId;
   readonly instanceId: string;
   readonly multiRaft: MultiRaft;

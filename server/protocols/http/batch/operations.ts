@@ -1,10 +1,10 @@
 import { type Static, Type } from "../../../../cluster/documents/schema.ts";
-import type {
-  Condition,
-  IncrementCommand,
-  TtlChange,
+import {
+  type Condition,
+  type IncrementCommand,
+  numberDigitsMax,
+  type TtlChange,
 } from "../../../../storage/commands/commands.ts";
-import { numberDigitsMax } from "../../../../storage/commands/commands.ts";
 import { isHeaderValue } from "../../../data/keyspace/limits.ts";
 import type { Operation } from "../../../data/keyspace/operations.ts";
 import { ServiceError } from "../../../base/api/errors.ts";

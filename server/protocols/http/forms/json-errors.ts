@@ -86,7 +86,6 @@ const typeNames: Readonly<Record<string, string>> = {
   object: "an object",
 };
 
-/** Describes the values that a schema allows. */
 function allowedBy(schema: Schema): string {
   const choices = schema.anyOf ?? schema.oneOf;
   if (choices !== undefined) {

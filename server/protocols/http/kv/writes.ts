@@ -1,11 +1,11 @@
 import { hash } from "node:crypto";
 import type { Revision } from "../../../base/api/service.ts";
-import type {
-  IdempotencyKey,
-  PutCommand,
-  TtlChange,
+import {
+  type IdempotencyKey,
+  numberDigitsMax,
+  type PutCommand,
+  type TtlChange,
 } from "../../../../storage/commands/commands.ts";
-import { numberDigitsMax } from "../../../../storage/commands/commands.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
 import { conditionOf, fenceOf, idempotencyKeyOf, idempotencyOf } from "../forms/conditions.ts";
 import { parseTtl, ttlForm, ttlPattern } from "../forms/duration.ts";

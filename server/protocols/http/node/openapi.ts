@@ -9,7 +9,6 @@ interface DescribedRoute {
   readonly method: string;
   readonly url: string;
   readonly docs: RouteDocs;
-  /** Schema of the JSON body. */
   readonly body: object | null;
 }
 

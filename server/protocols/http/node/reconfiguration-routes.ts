@@ -254,7 +254,6 @@ function numberOf(text: string, what: "job" | "shard"): number {
   return Number(text);
 }
 
-/** Returns a reconfiguration as clients see it. */
 function reconfigurationJson({
   id,
   kind,
