@@ -11,7 +11,7 @@ import { readCredentials } from "./node/membership/identify.ts";
 import { enteringActivity, memberActivity } from "./node/process/activity.ts";
 import { findRunning } from "./node/process/check-notices.ts";
 import { clock } from "./node/process/clock.ts";
-import { type NodeParts, openParts, type ProcessParts } from "./node/process/parts.ts";
+import { type NodeParts, openParts, type HostParts } from "./node/process/parts.ts";
 import { ProcessTicks } from "./node/process/ticks.ts";
 import { peerAddressOf, type WiredNode, wireNode } from "./node/process/wiring.ts";
 import type { EtcdServer } from "./protocols/etcd/server.ts";
@@ -31,7 +31,7 @@ export interface NodeControls {
 }
 
 /** The parts that a node receives from its process. */
-export interface NodeHost extends ProcessParts {
+export interface NodeHost extends HostParts {
   /** Called before the node opens its data directory. */
   readonly onControls: (controls: NodeControls) => void;
 }

@@ -13,7 +13,7 @@ import { isReader } from "../../../cluster/sharding/readers.ts";
 import { afterMove, planLeaving } from "../../../cluster/sharding/replacement.ts";
 import { isInUse, isPublished } from "../../../cluster/sharding/shard-changes.ts";
 import type { NodeId, ShardId } from "../../../cluster/types.ts";
-import { ServiceError } from "../../base/api/errors.ts";
+import { notStarted, ServiceError } from "../../base/api/errors.ts";
 import type {
   ClusterOperations,
   ShardChange,
@@ -426,7 +426,7 @@ export class ReconfigurationRequests implements ClusterOperations {
   #map(): ClusterMap {
     const map = this.#options.map();
     if (map === null) {
-      throw new ServiceError("starting", "this node does not know the cluster map yet");
+      throw notStarted();
     }
     if (!hasFeature(map.featureLevel, "jobs")) {
       const detail =

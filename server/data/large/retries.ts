@@ -88,7 +88,7 @@ export async function inSlot<T>(
 }
 
 /** Runs `task` repeatedly, each time `intervalMs` after it has ended, until it is cancelled. */
-export function repeat(timers: Timers, intervalMs: number, task: () => Promise<void>): Timer {
+export function repeat(timers: Timers, intervalMs: number, task: () => Promise<unknown>): Timer {
   let isCancelled = false;
   const run = (): void => {
     void task().then(() => {

@@ -51,14 +51,14 @@ export interface NodeParts {
 }
 
 /** The parts that the process provides. */
-export type ProcessParts = Pick<
+export type HostParts = Pick<
   NodeParts,
   "version" | "outputs" | "logsRequests" | "newProcesses" | "onFatal"
 >;
 
 /** Opens the data directory and the other parts. `progress` follows the check of the directory. */
 export async function openParts(
-  given: ProcessParts & Pick<NodeParts, "config" | "certificates" | "credentials" | "log">,
+  given: HostParts & Pick<NodeParts, "config" | "certificates" | "credentials" | "log">,
   progress: CheckProgress,
   findRunning: DataDirectoryOptions["findRunning"],
 ): Promise<NodeParts> {

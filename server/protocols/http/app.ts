@@ -106,7 +106,7 @@ const keyRoutes = [
  * `fastify.close()` ends watches at once, and waits until all other requests are answered.
  */
 export async function buildApp(options: AppOptions): Promise<App> {
-  const { config, log, observer, tracer, diagnostics, keyspace, service, access } = options;
+  const { config, observer, tracer, diagnostics, keyspace, access } = options;
   const onRefused = (code: ErrorCode): void => observer?.onRefused(code);
   const closing = new AbortController();
   const brokenRequests = new BrokenRequests();

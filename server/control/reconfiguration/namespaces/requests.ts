@@ -13,7 +13,7 @@ import {
 import { votingNodes } from "../../../../cluster/sharding/readers.ts";
 import type { NodeId, ShardId } from "../../../../cluster/types.ts";
 import type { MapCommand, MetaOutcome } from "../../../../storage/commands/meta-commands.ts";
-import { ServiceError } from "../../../base/api/errors.ts";
+import { notStarted, ServiceError } from "../../../base/api/errors.ts";
 import type { KeyedChange, MapChangeCommand } from "../../../base/api/meta-changes.ts";
 import type { DeletionOptions, NamespaceOperations } from "../../../base/api/namespaces.ts";
 import { WriteTracker } from "../../../base/api/writes.ts";
@@ -271,7 +271,7 @@ export class NamespaceRequests implements NamespaceOperations {
   #map(): ClusterMap {
     const map = this.#options.map();
     if (map === null) {
-      throw new ServiceError("starting", "this node does not know the cluster map yet");
+      throw notStarted();
     }
     return map;
   }

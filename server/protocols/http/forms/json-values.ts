@@ -62,7 +62,7 @@ export function jsonRecord(record: KeyRecord) {
   return { ...jsonContent(record, true), ...jsonMetadata(record) };
 }
 
-/** Converts a key with its remaining time to live to JSON. A large value has its size and digest. */
+/** Converts a key and its remaining time to live to JSON. A large value has size and digest. */
 export function jsonLiveRecord(record: LiveRecord) {
   return {
     ...jsonContent(record, true),
