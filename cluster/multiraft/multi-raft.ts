@@ -113,11 +113,6 @@ export class MultiRaft {
     return this.#parts.turn.floor;
   }
 
-  /** Makes all changes that this node proposes from now on take revisions above this one. */
-  raiseFloor(revision: Revision): void {
-    this.#parts.turn.raiseFloor(revision);
-  }
-
   /**
    * Sets the replicas that the cluster map wants. Leaders change the members of their groups
    * accordingly. A replica that the map does not want on this node is deleted when its group no

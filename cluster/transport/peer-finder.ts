@@ -3,8 +3,7 @@ import { isIP } from "node:net";
 import type { TlsPolicy } from "./peer-tls.ts";
 import { combined, formatAddress, parseAddress, probe, type ProbeResult } from "./probe.ts";
 
-/** Result of a search for a peer. */
-export interface PeerSearchResult {
+interface PeerSearchResult {
   readonly result: ProbeResult;
   /** The IP address and port that answered. Without an answer, the address that was given. */
   readonly address: string;

@@ -17,8 +17,7 @@ import { added, type MovingTable, rowMoves, storeRow, sumOf } from "./moving-tab
 import { changesPage, hasForeignRows, type MovingRows, scratchTables } from "./pages.ts";
 import type { ShardArcs } from "./shard-arcs.ts";
 
-/** The parts of a shard's state machine that the steps of a move use. */
-export interface ArcStepsOptions extends TableOptions {
+interface ArcStepsOptions extends TableOptions {
   readonly arcs: ShardArcs;
   readonly ledger: Pick<TransactionLedger, "parts">;
   /** Returns whether the shard has idempotency keys of feature level 1, which name no key. */

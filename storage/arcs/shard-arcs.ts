@@ -269,12 +269,7 @@ export class ShardArcs {
       return;
     }
     this.#isChanged = false;
-    const row = this.#store.find(stateTable.transfer, soleRow);
-    if (this.#transfer === null) {
-      this.#store.delete(row);
-    } else {
-      this.#store.put(row, rowField.write, this.#transfer);
-    }
+    this.#store.set(stateTable.transfer, soleRow, rowField.write, this.#transfer);
   }
 
   /** Reads everything from the current state. */

@@ -129,7 +129,6 @@ export class ByteWriter {
     return result;
   }
 
-  /** Discards the written bytes. */
   clear(): void {
     this.#smallUses = this.#length > initialBytes ? 0 : Math.min(smallUsesMax, this.#smallUses + 1);
     this.#length = 0;

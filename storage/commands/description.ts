@@ -23,7 +23,6 @@ export interface NameUse {
 export interface LeaderView {
   hasKey(key: Uint8Array): boolean;
   hasGroup(name: Uint8Array): boolean;
-  /** Returns the holder of a lock, or null. */
   holderOf(lock: Uint8Array): Pick<LockParty, "owner" | "token"> | null;
   /** Returns the name of the TTL group with which a key expires, or null. */
   groupOf(key: Uint8Array): Uint8Array | null;

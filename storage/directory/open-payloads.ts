@@ -2,7 +2,7 @@ import { join } from "node:path";
 import type { Databases } from "../disk/database.ts";
 import { recordKind } from "../disk/keys.ts";
 import type { StoreDamage } from "../leveldb/store-damage.ts";
-import { dropDamagedReferences } from "../payloads/back-references.ts";
+import { dropReferences } from "../payloads/back-references.ts";
 import { PayloadFolder } from "../payloads/payload-folder.ts";
 import { payloadLimits } from "../payloads/payload-limits.ts";
 import { type PayloadDamage, PayloadStore } from "../payloads/payload-store.ts";
@@ -65,7 +65,7 @@ export async function openPayloads(
     await damage.keep(files.nameOf(file)).catch(() => {});
     if (each.isOfReferences) {
       // Their damage is recorded now. They belong to no replica, so no snapshot would replace them.
-      await dropDamagedReferences(databases.state, file);
+      await dropReferences(databases.state, file, "damaged");
     }
   }
   return store;

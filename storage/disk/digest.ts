@@ -54,7 +54,6 @@ export class StateDigest {
     return this.#lane1 === 0 && this.#lane2 === 0;
   }
 
-  /** Returns the digest as 8 bytes. */
   encode(): Uint8Array {
     const bytes = Buffer.allocUnsafe(8);
     bytes.writeUInt32BE(this.#lane1, 0);

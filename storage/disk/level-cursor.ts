@@ -31,8 +31,7 @@ const textKeys = {
 /** A key and its value, as bytes or as text. */
 export type CursorRow<Form> = [key: Form, value: Form | undefined];
 
-/** Options of a `LevelCursor`. */
-export interface CursorOptions {
+interface CursorOptions {
   readonly range: KeyRange;
   readonly reverse?: boolean | undefined;
   /** True: each value is undefined. */

@@ -12,8 +12,7 @@ import { overlaps, type ReadVerifier } from "./lost-ranges.ts";
 
 const noBytes = new Uint8Array(0);
 
-/** The parts of a database that its iterators use. */
-export interface IteratorHost {
+interface IteratorHost {
   readonly level: Level;
   readonly verifier: ReadVerifier | null;
   readonly health: LevelHealth;

@@ -9,8 +9,7 @@ export interface TableFile {
   readonly bytes: number;
 }
 
-/** The parts of a database that the work on its tables needs. */
-export interface TablesHost {
+interface TablesHost {
   readonly level: Level;
   readonly writes: LevelWrites;
   /** Resolves when the space of the tables that compactions have replaced is free. */

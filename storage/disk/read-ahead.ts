@@ -19,8 +19,7 @@ const waitingKeysMax = 65_536;
 /** Time after which keys are given up if none of them has been read. */
 const waitMsMax = 1000;
 
-/** Dependencies of `ReadAhead`. */
-export interface ReadAheadOptions {
+interface ReadAheadOptions {
   /** Reads keys on another thread. */
   readonly read: (keys: Uint8Array[]) => Promise<unknown>;
   /** Returns monotonic milliseconds. */

@@ -140,12 +140,7 @@ export class StoredFeed {
   flush(): void {
     if (this.#isChanged) {
       this.#isChanged = false;
-      const row = this.#store.find(stateTable.feedHead, soleRow);
-      if (this.#head === null) {
-        this.#store.delete(row);
-      } else {
-        this.#store.put(row, headField.write, this.#head);
-      }
+      this.#store.set(stateTable.feedHead, soleRow, headField.write, this.#head);
     }
   }
 

@@ -43,7 +43,6 @@ export class TableChecks {
     this.#verifiedMs.fill(nowMs, 0, firstBlockSlot).fill(-Infinity, firstBlockSlot);
   }
 
-  /** Memory of this object. */
   get bytes(): number {
     return this.#map.bytes + this.#verifiedMs.byteLength;
   }

@@ -54,7 +54,6 @@ export class TableIndex {
     this.#suffixes = new Uint8Array(suffixes.subarray(0, length));
   }
 
-  /** Memory of this object. */
   get bytes(): number {
     return this.#fields.byteLength + this.#suffixes.length + 2 * this.#prefix.length;
   }

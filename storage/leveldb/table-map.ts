@@ -64,7 +64,6 @@ export class TableMap {
     this.blocks = this.#index.blocks;
   }
 
-  /** Memory of the copy. */
   get bytes(): number {
     return this.#index.bytes + this.#filters.length;
   }

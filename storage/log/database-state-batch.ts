@@ -20,7 +20,6 @@ export interface StateRecords extends StateBatch {
   /** See `DatabaseBatch.putSplit`. */
   putSplit(key: Uint8Array, rest: Uint8Array, part: RecordPart): void;
   del(key: Uint8Array): void;
-  /** Writes the applied record of a shard. */
   setApplied(shard: ShardId, record: AppliedRecord): void;
 }
 

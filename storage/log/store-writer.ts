@@ -25,7 +25,6 @@ export class StoreWriter {
   onTurn: (turn: WrittenTurn) => void = () => {};
   readonly #databases: Databases;
   readonly #journal: JournalIndex;
-  /** Number of the newest durable turn. */
   #turn: number;
   /** Number of the newest durable batch of the state. */
   #stateSequence: number;

@@ -36,8 +36,7 @@ export async function restoreDeadlines(
   }
 }
 
-/** A deadline as a row stores it. */
-export interface StoredDeadline {
+interface StoredDeadline {
   readonly of: DeadlineId;
   readonly ttlMs: number;
   readonly time: StoredTime;

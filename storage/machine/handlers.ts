@@ -40,8 +40,8 @@ export function handlersOf(tables: Tables): Handlers {
   return {
     put: (command) => keyCommands.put(command),
     delete: (command) => keyCommands.delete(command),
-    increment: (command) => keyCommands.increment(command),
-    append: (command) => keyCommands.append(command),
+    increment: (command) => keyCommands.update(command),
+    append: (command) => keyCommands.update(command),
     touch: (command) => keyCommands.touch(command),
     transaction: (command) => tables.transactions.run(command),
     txn_prepare: (command) => steps.prepare(command),

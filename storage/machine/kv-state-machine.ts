@@ -131,7 +131,6 @@ export class KvStateMachine extends StoredMachine implements StateMachine {
     return this.#tables.idempotency.bytes;
   }
 
-  /** Number of deadlines that this replica tracks. */
   get deadlineCount(): number {
     return this.#tables.deadlines.size;
   }

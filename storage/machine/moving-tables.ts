@@ -36,8 +36,7 @@ import type { LockTable } from "./locks/lock-table.ts";
 import { decodeStoredGroup, type TtlGroups, writeStoredGroup } from "./keys/ttl-groups.ts";
 import { uploadOfRow } from "../large/rows.ts";
 
-/** The parts of a shard's state machine whose rows move. */
-export interface MovingTablesOptions extends TableOptions {
+interface MovingTablesOptions extends TableOptions {
   readonly deadlines: Deadlines;
   readonly locks: LockTable;
   readonly groups: TtlGroups;

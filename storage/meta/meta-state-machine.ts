@@ -32,8 +32,7 @@ import { applyReadable } from "../state/shard-features.ts";
 import { StoredMachine, type StoredMachineOptions } from "../state/stored-machine.ts";
 import type { Closure } from "../commands/closure.ts";
 
-/** Dependencies of the state machine of the meta shard. */
-export interface MetaStateMachineOptions
+interface MetaStateMachineOptions
   extends Pick<StoredMachineOptions, "database" | "store">, MetaListeners {
   /** Returns monotonic milliseconds. */
   readonly clock: () => number;

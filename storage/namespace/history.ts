@@ -78,7 +78,6 @@ export class NamespaceHistory {
     this.#leaseKeys.flush();
   }
 
-  /** Writes the counters. */
   saveCounters(): void {
     const { revision, compacted, swept } = this.counters;
     assert(this.#pending.length === 0, "a command of a namespace ends its revision");
@@ -201,7 +200,6 @@ export class NamespaceHistory {
     return keys.map((key) => Buffer.from(key, "latin1"));
   }
 
-  /** Returns the number of keys of a lease. */
   countOfLease(id: bigint): number {
     const prefix = latin1Of(bytesOfId(id));
     return this.#leaseKeys.count(prefix, `${prefix}\uffff`);

@@ -106,12 +106,8 @@ export class LongDeletion {
 
   #save(all: PendingDeletions): void {
     const parts = all.parts.filter(({ keys }) => keys > 0);
-    const row = this.#store.find(stateTable.namespaceDeletion, soleRow);
-    if (parts.length === 0) {
-      this.#store.delete(row);
-    } else {
-      this.#store.put(row, remainderField.write, { ...all, parts });
-    }
+    const remainder = parts.length === 0 ? null : { ...all, parts };
+    this.#store.set(stateTable.namespaceDeletion, soleRow, remainderField.write, remainder);
     this.reload();
   }
 }

@@ -29,8 +29,7 @@ import type { NamespaceStatus } from "./requests.ts";
 import { idle, NamespaceDueCommands, type NamespaceDueOptions } from "./due-commands.ts";
 import { WriteGate } from "../state/write-gate.ts";
 
-/** Dependencies and settings of the state machine of a namespace. */
-export interface NamespaceMachineOptions extends StoredMachineOptions, NamespaceDueOptions {
+interface NamespaceMachineOptions extends StoredMachineOptions, NamespaceDueOptions {
   /** Returns whether no lease may end, because a restore keeps clients out of the cluster. */
   readonly isTimeStopped: () => boolean;
   /** Returns the stamp that this node would give a log entry now. */
@@ -167,7 +166,6 @@ export class NamespaceMachine extends StoredMachine implements StateMachine {
     this.#tables.leases.lead(term);
   }
 
-  /** Answers a query from the current state. */
   query(query: NamespaceQuery): NamespaceAnswer {
     return answerQuery(this.#tables, query);
   }

@@ -121,11 +121,15 @@ export async function* liveRowsOf(state: RowReader, file: number): AsyncGenerato
   }
 }
 
-/** Durably deletes the damaged back references of a file. */
-export async function dropDamagedReferences(state: Database, file: number): Promise<void> {
+/** Durably deletes the back references of a file: all of them, or only the damaged ones. */
+export async function dropReferences(
+  state: Database,
+  file: number,
+  which: "all" | "damaged",
+): Promise<void> {
   const keys: Uint8Array[] = [];
   for await (const [key, value] of pairsOf(state, referencesOf(file))) {
-    if (!isSealed(key, value)) {
+    if (which === "all" || !isSealed(key, value)) {
       keys.push(key);
     }
   }

@@ -6,8 +6,7 @@ import type { LogPayloads } from "./log-payloads.ts";
 import type { PayloadLimits } from "./payload-limits.ts";
 import type { StatePayloads } from "./state-payloads.ts";
 
-/** The parts that the collector works on. */
-export interface PayloadCollectorOptions {
+interface PayloadCollectorOptions {
   readonly table: FileTable;
   readonly log: LogPayloads;
   readonly state: StatePayloads;

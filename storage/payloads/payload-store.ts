@@ -13,8 +13,7 @@ import type { PayloadFiles } from "./payload-files.ts";
 import type { PayloadLimits } from "./payload-limits.ts";
 import { StatePayloads } from "./state-payloads.ts";
 
-/** The databases and files of a node. */
-export interface PayloadStoreOptions {
+interface PayloadStoreOptions {
   readonly log: Database;
   readonly state: Database;
   readonly files: PayloadFiles;

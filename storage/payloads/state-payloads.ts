@@ -12,10 +12,10 @@ import { latin1Of } from "../disk/key-ranges.ts";
 import { isValueRow } from "../disk/keys.ts";
 import { PayloadAppender } from "./appender.ts";
 import {
+  dropReferences,
   type LiveRow,
   putReference,
   referenceKey,
-  referencesOf,
   rowAt,
 } from "./back-references.ts";
 import { countLive, type FileTable } from "./file-table.ts";
@@ -144,16 +144,8 @@ export class StatePayloads extends ResolvingDatabase {
   }
 
   /** Durably deletes the back references of a file to which no row points. */
-  async forget(file: number): Promise<void> {
-    const keys: Uint8Array[] = [];
-    for await (const [key] of pairsOf(this.inner, referencesOf(file))) {
-      keys.push(key);
-    }
-    if (keys.length > 0) {
-      const batch = this.inner.batch();
-      keys.forEach((key) => batch.del(key));
-      await batch.write(true);
-    }
+  forget(file: number): Promise<void> {
+    return dropReferences(this.inner, file, "all");
   }
 
   protected onStub(key: Uint8Array, { pointers }: Stub): void {

@@ -18,8 +18,7 @@ export type IdempotencyRefusal =
   | { readonly type: "idempotency_mismatch" }
   | { readonly type: "too_many_keys"; readonly retryAfterMs: number };
 
-/** The parts of a shard's state machine that idempotency keys need. */
-export interface IdempotencyOptions {
+interface IdempotencyOptions {
   readonly store: StateStore;
   readonly features: ShardFeatures;
   readonly limits: StateLimits;

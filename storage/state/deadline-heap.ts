@@ -35,7 +35,6 @@ export class DeadlineHeap<T extends HeapItem> {
     this.#up(item);
   }
 
-  /** Changes the time of an item. */
   move(item: T, wakeMs: number): void {
     item.wakeMs = wakeMs;
     this.#up(item);

@@ -26,7 +26,6 @@ export class FilterPool {
     this.#isHosted = isHosted;
   }
 
-  /** Memory of all filters. */
   get bytes(): number {
     let bytes = 0;
     for (const [shard, filter] of this.#filters) {
@@ -54,8 +53,7 @@ export class FilterPool {
   }
 }
 
-/** The rows of one state. */
-export interface RowSource {
+interface RowSource {
   readonly shard: ShardId;
   readonly database: Database;
   readonly range: KeyRange;

@@ -108,7 +108,6 @@ export class RowCache {
     this.#recent.delete(key, hash);
   }
 
-  /** Forgets all rows. */
   clear(): void {
     this.#main.clear();
     this.#recent.clear();

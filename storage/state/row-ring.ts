@@ -122,7 +122,6 @@ export class RowRing {
     }
   }
 
-  /** Forgets all rows. */
   clear(): void {
     this.#buckets.fill(0);
   }

@@ -343,6 +343,15 @@ export class StateStore {
     this.put(this.find(table, key), write, value);
   }
 
+  /** Like `write`, but null deletes the row. */
+  set<T>(table: number, key: Uint8Array, write: Field<T>["write"], value: T | null): void {
+    if (value === null) {
+      this.delete(this.find(table, key));
+    } else {
+      this.write(table, key, write, value);
+    }
+  }
+
   /**
    * Writes a row. `write` encodes `value` as the content of the row. Returns its stored size.
    *
@@ -364,7 +373,6 @@ export class StateStore {
     return lengthOfRow(written);
   }
 
-  /** Deletes the row, if it exists. */
   delete(row: FoundRow): void {
     if (row.record !== null) {
       this.#replace(row, deletedRow(row));

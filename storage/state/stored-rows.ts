@@ -6,8 +6,7 @@ import { type OverlayRow, SplitRow } from "./overlay.ts";
 import type { RowCache } from "./row-cache.ts";
 import { stateTable } from "./state-tables.ts";
 
-/** The places in which `StoredRows` looks. */
-export interface StoredRowsOptions {
+interface StoredRowsOptions {
   readonly shard: ShardId;
   readonly database: Database;
   /** The cache for the rows of all shards of the node, or null to read each from the database. */

@@ -19,8 +19,7 @@ export function locksFor(uses: readonly NameUse[]): readonly KeyLock[] {
   return [...names].map(([name, changes]) => ({ name, changes }));
 }
 
-/** A holder of key locks. */
-export interface KeyLockHolder {
+interface KeyLockHolder {
   readonly locks: readonly KeyLock[];
 }
 

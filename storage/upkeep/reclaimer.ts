@@ -5,6 +5,7 @@ import { type DiskSpace, measureSpace } from "../directory/disk-space.ts";
 import type { KeyRange } from "../disk/database.ts";
 import { type GarbageSpan, spansMax } from "../disk/garbage-map.ts";
 import type { LevelDatabase } from "../disk/level-database.ts";
+import { covers } from "../disk/lost-ranges.ts";
 import { rangesToCompact, slicesOf, type CompactionThresholds } from "./compaction-plan.ts";
 
 /** Controls one run of a reclaimer. */
@@ -100,7 +101,7 @@ export class Reclaimer {
         await this.#thresholds(isScarce),
       )) {
         await this.#compact(range, run, 1);
-        this.#taken = this.#taken.filter((span) => !isInside(span, range));
+        this.#taken = this.#taken.filter((span) => !covers(range, span));
       }
       this.#handledBytes = addedBytes;
       this.#wasScarce = isScarce;
@@ -209,10 +210,6 @@ export class Reclaimer {
     this.#savedBytes = garbage.addedBytes;
     await saveGarbage(this.#file, [...this.#taken, ...garbage.spans()]);
   }
-}
-
-function isInside(inner: KeyRange, outer: KeyRange): boolean {
-  return Buffer.compare(outer.gte, inner.gte) <= 0 && Buffer.compare(inner.lt, outer.lt) <= 0;
 }
 
 /**

@@ -96,7 +96,6 @@ export interface TurnBatch {
   resetLog(shard: ShardId, snapshot: SnapshotMetadata): void;
   /** Deletes all data of a shard whose replica has left this node. */
   removeShard(shard: ShardId): void;
-  readonly isEmpty: boolean;
   /** Number of appended entries, for metrics. */
   readonly entryCount: number;
   /** Resolves when the batch is synced to disk. If it rejects, the store has stopped. */

@@ -1,8 +1,7 @@
 import { readFileSync } from "node:fs";
 import { cpus } from "node:os";
 
-/** The processors of this machine. */
-export interface Processors {
+interface Processors {
   readonly count: number;
   /** Idle time of all processors together since the machine started. Zero if it is not known. */
   readonly idleMs: number;

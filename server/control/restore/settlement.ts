@@ -19,7 +19,7 @@ import {
 } from "../../../storage/commands/restore-commands.ts";
 import { hasAdministrator } from "../../../storage/meta/access-rules.ts";
 import type { NamespaceStatus } from "../../../storage/namespace/requests.ts";
-import { ServiceError } from "../../base/api/errors.ts";
+import { ignoreServiceError, ServiceError } from "../../base/api/errors.ts";
 import { lacksUsers } from "../../base/api/restores.ts";
 import { ownContext } from "../../base/api/service.ts";
 import { pause } from "../../base/runtime/timers.ts";
@@ -111,9 +111,7 @@ export class Settlement {
         this.#settledTerm = recovery.term;
       }
     } catch (error) {
-      if (!(error instanceof ServiceError)) {
-        throw error;
-      }
+      ignoreServiceError(error);
     }
     return outcome;
   }

@@ -22,7 +22,7 @@ import { ServiceError } from "../../base/api/errors.ts";
 import { ownContext, type RequestContext } from "../../base/api/service.ts";
 import { afterWrite } from "../../base/api/writes.ts";
 import { diskFull } from "../../routing/failures.ts";
-import { pause, type Timers } from "../../base/runtime/timers.ts";
+import { pause } from "../../base/runtime/timers.ts";
 import type { Call } from "../keyspace/call.ts";
 import type { OperationRule, RightsChecker } from "../keyspace/rights-checker.ts";
 import type {
@@ -55,8 +55,6 @@ export interface OpenNamespaceOptions extends NamespaceShardOptions {
   readonly rightsMonitor: RightsMonitor;
   readonly isDiskLow: (shard: ShardId) => boolean;
   readonly random: () => number;
-  readonly clock: () => number;
-  readonly timers: Timers;
 }
 
 type Done = Extract<NamespaceOutcome, { type: "done" }>;

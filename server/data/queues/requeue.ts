@@ -28,8 +28,7 @@ export interface RequeueRequest {
   readonly key?: Uint8Array | undefined;
 }
 
-/** The effect of a request. */
-export interface RequeueResult {
+interface RequeueResult {
   readonly moved: number;
   /** The key at which the next request begins, or null. */
   readonly next: Uint8Array | null;

@@ -27,8 +27,7 @@ export interface VersionLabel {
   readonly request: string | null;
 }
 
-/** One version of a state. */
-export interface StateVersion extends VersionLabel {
+interface StateVersion extends VersionLabel {
   readonly version: number;
   readonly key: Uint8Array;
 }

@@ -15,7 +15,6 @@ import type { NodeHome } from "../replicas/node-options.ts";
 interface FoundingOptions {
   readonly config: Pick<Config, "shards" | "replicationFactor" | "awaitRestore">;
   readonly home: Pick<NodeHome, "identity" | "remember">;
-  /** Ids of all founding nodes. */
   readonly founders: readonly NodeId[];
   readonly hello: () => Hello;
 }

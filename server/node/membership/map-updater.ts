@@ -27,7 +27,6 @@ interface MapUpdaterOptions extends Pick<NodeEnv, "log" | "clock"> {
   readonly archiver: ArchiverRecord | null;
   /** Returns the first map of a new cluster, or null. All founding nodes return the same map. */
   readonly foundingMap: () => ClusterMap | null;
-  /** Returns whether this node leads the meta shard. */
   readonly leadsMeta: () => boolean;
   /** Highest feature level that this node supports. */
   readonly ownLevel: FeatureLevel;

@@ -49,8 +49,7 @@ export interface Archive {
   readonly histories: readonly ClusterHistory[];
 }
 
-/** Options of `scanArchive`. */
-export interface ArchiveScanOptions extends ChainScanOptions {
+interface ArchiveScanOptions extends ChainScanOptions {
   /** Reads only the chains of this cluster: a prefix of its id, or the name of a branch. */
   readonly cluster?: string | undefined;
   /** Called for each chain that the target refuses. Unless it throws, the chain is skipped. */

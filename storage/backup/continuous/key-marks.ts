@@ -15,7 +15,6 @@ export class KeyMarks {
   readonly #tables: (Float64Array | undefined)[] = [];
   readonly #counts = new Uint32Array(tableCount);
 
-  /** Returns the mark of a key, or null. */
   get(key: Uint8Array): number | null {
     const digest = hash("sha256", key, "binary");
     const table = this.#tables[digest.charCodeAt(12)];

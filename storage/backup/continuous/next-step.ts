@@ -40,8 +40,7 @@ export interface ChainPosition {
   readonly stamp?: string | undefined;
 }
 
-/** Options of `nextStep`. */
-export interface NextStepOptions extends Pick<ChainScanOptions, "damaged"> {
+interface NextStepOptions extends Pick<ChainScanOptions, "damaged"> {
   readonly keys: readonly BackupKey[];
   /** Like `damaged`, for a segment of the replicator's chain. */
   readonly unreadable?: number | undefined;

@@ -31,7 +31,6 @@ export interface DeadlineOptions {
    * record with a short time to live gets one after each quarter of it, but at most once a second.
    */
   readonly checkpointIntervalMs: number;
-  /** Maximum number of records in one checkpoint. */
   readonly checkpointRecordsMax: number;
   /** Time after which an expiration is proposed again if it was not applied. */
   readonly reofferMs: number;

@@ -24,7 +24,7 @@ import {
 } from "./key-table.ts";
 import type { LockTable } from "../locks/lock-table.ts";
 import type { TtlGroups } from "./ttl-groups.ts";
-import { updated, type ValueRefusal } from "./value-changes.ts";
+import { updated } from "./value-changes.ts";
 import type { MaybeLarge } from "../../commands/large-manifest.ts";
 import type { ShardFeatures } from "../../state/shard-features.ts";
 import type { LargeTables } from "../../large/large-tables.ts";
@@ -109,22 +109,22 @@ export class KeyCommands {
     return { type: "delete", deleted, revision, previous };
   }
 
-  increment(command: IncrementCommand): ResultOf<"increment"> {
+  /** Applies an increment or an append. */
+  update(command: IncrementCommand | AppendCommand): ResultOf<"increment" | "append"> {
     const found = this.#keys.find(command.key);
     const refusal = refusalOf(command, found.record, this.#tables);
     if (refusal !== null) {
       return refusal;
     }
-    return this.#update(found, command, updated(found.record, command));
-  }
-
-  append(command: AppendCommand): ResultOf<"append"> {
-    const found = this.#keys.find(command.key);
-    const refusal = refusalOf(command, found.record, this.#tables);
-    if (refusal !== null) {
-      return refusal;
+    const value = updated(found.record, command);
+    if (!(value instanceof Uint8Array)) {
+      return value;
     }
-    return this.#update(found, command, updated(found.record, command));
+    const change = updateOf(found, command, value, this.#nextRevision(), this.#tables);
+    const record = this.#write(found, command, change);
+    const { modRevision: revision, version } = record;
+    const answer = updateAnswer(command, value);
+    return { type: "update", created: found.record === null, revision, version, value: answer };
   }
 
   touch(command: TouchCommand): ResultOf<"touch"> {
@@ -168,21 +168,6 @@ export class KeyCommands {
       this.#tables.locks.wrote(found.key, before, change.revision, postpones(command));
     }
     return this.#keys.put(found, change);
-  }
-
-  #update(
-    found: FoundKey,
-    command: IncrementCommand | AppendCommand,
-    value: Uint8Array | ValueRefusal,
-  ): Result<"update"> | ValueRefusal {
-    if (!(value instanceof Uint8Array)) {
-      return value;
-    }
-    const change = updateOf(found, command, value, this.#nextRevision(), this.#tables);
-    const record = this.#write(found, command, change);
-    const { modRevision: revision, version } = record;
-    const answer = updateAnswer(command, value);
-    return { type: "update", created: found.record === null, revision, version, value: answer };
   }
 }
 

@@ -118,7 +118,6 @@ export class KeyTable {
     return { key, row, record: body === null ? null : decodeStoredRecord(body) };
   }
 
-  /** Writes a key and returns its new record. */
   put(found: FoundKey, change: KeyChange): StoredRecord {
     const { record: previous } = found;
     const { revision } = change;

@@ -30,8 +30,7 @@ import { type KeyCommandsOptions, refusalOf, type WriteConditions } from "./key-
 import type { FoundKey, StoredRecord } from "./key-table.ts";
 import { integerOf } from "./value-changes.ts";
 
-/** The parts of a shard's state machine that transactions use. */
-export interface TransactionsOptions extends KeyCommandsOptions {
+interface TransactionsOptions extends KeyCommandsOptions {
   /** Maximum size of all values that a transaction returns or updates, in bytes. */
   readonly transactionAnswerBytesMax: number;
   /** Returns this shard if events name their transaction, otherwise null. */

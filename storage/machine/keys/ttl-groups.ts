@@ -40,8 +40,7 @@ export const groupBytesMax = 64 * 1024;
  */
 export const sweepBytesMax = 1024 * 1024;
 
-/** A TTL group as it is stored in the state. */
-export interface StoredGroup extends StoredTime {
+interface StoredGroup extends StoredTime {
   /** Revision at which the group was created. This is also the deadline revision of its keys. */
   readonly id: Revision;
   readonly ttlMs: number;
@@ -53,8 +52,7 @@ export interface StoredGroup extends StoredTime {
   readonly keys: KeyList;
 }
 
-/** The parts of a shard's state machine that TTL groups use. */
-export interface TtlGroupsOptions extends TableOptions {
+interface TtlGroupsOptions extends TableOptions {
   readonly deadlines: Deadlines;
   readonly keys: KeyTable;
   readonly features: ShardFeatures;
@@ -268,13 +266,7 @@ export class TtlGroups {
 
   /** Records the name of the group with this id. Null forgets it. */
   setName(id: Revision, name: Uint8Array | null): void {
-    const { store } = this.#options;
-    const row = store.find(stateTable.groupNames, keyOfNumber(id));
-    if (name === null) {
-      store.delete(row);
-    } else {
-      store.put(row, nameField.write, name);
-    }
+    this.#options.store.set(stateTable.groupNames, keyOfNumber(id), nameField.write, name);
   }
 
   /** Returns a group for a command of the current log entry. */

@@ -48,8 +48,7 @@ interface FoundLock {
   readonly lock: OpenLock | null;
 }
 
-/** The parts of a shard's state machine that locks need. */
-export interface LockTableOptions extends TableOptions {
+interface LockTableOptions extends TableOptions {
   readonly deadlines: Deadlines;
   readonly features: ShardFeatures;
   /** Called when a waiting owner gets the lock, or loses its place in the queue. */

@@ -20,8 +20,7 @@ import type { ClaimState } from "../locks/lock-row.ts";
 import { QueueStart } from "./queue-start.ts";
 import type { LockTable } from "../locks/lock-table.ts";
 
-/** The parts of a shard's state machine that queues use. */
-export interface QueuesOptions extends TableOptions {
+interface QueuesOptions extends TableOptions {
   readonly keys: KeyTable;
   readonly locks: LockTable;
   readonly features: ShardFeatures;

@@ -102,13 +102,7 @@ export class MovedLocks {
     if (stamp === this.#stamp) {
       return;
     }
-    const { store } = this.#options;
-    const row = store.find(stateTable.restoreStage, stampRow);
+    this.#options.store.set(stateTable.restoreStage, stampRow, stampField.write, stamp);
     this.#stamp = stamp;
-    if (stamp === null) {
-      store.delete(row);
-    } else {
-      store.put(row, stampField.write, stamp);
-    }
   }
 }

@@ -25,8 +25,7 @@ import type { RestoreLocksCommand } from "../../commands/moved-locks.ts";
 import { MovedLocks, type MovedLocksOptions } from "./moved-locks.ts";
 import { WriteGate } from "../../state/write-gate.ts";
 
-/** The parts of a shard's state machine that a restore uses. */
-export interface ShardRestoreOptions extends MovedLocksOptions {
+interface ShardRestoreOptions extends MovedLocksOptions {
   readonly features: ShardFeatures;
   readonly groups: TtlGroups;
   readonly large: LargeTables;

@@ -167,7 +167,6 @@ export class TargetArchive {
     return hasKey ? (found as BaseBackup) : null;
   }
 
-  /** Returns the names of the folders in the target. */
   async folders({ signal }: Work): Promise<readonly string[]> {
     return (await this.#parent.list(signal))?.folders ?? [];
   }

@@ -1,4 +1,3 @@
-import type { NodeId } from "../../../../cluster/types.ts";
 import { firstBranch } from "../../../../storage/backup/files/lineage.ts";
 import {
   type BackupAttempt,
@@ -10,7 +9,7 @@ import {
   type RecordedBackup,
 } from "../../../../storage/commands/backup-ledger.ts";
 import type { ContinuousBackup } from "../../../base/api/backups.ts";
-import type { Log } from "../../../base/runtime/log.ts";
+import type { NodeEnv } from "../../../routing/node-core.ts";
 import { EarlyBackups, type EarlyBackupsOptions } from "./early-backups.ts";
 import { backupName, backupNumber, expired, numberOf } from "./retention.ts";
 import { SharingCheck } from "./sharing-check.ts";
@@ -18,17 +17,16 @@ import { type Work, PartlyStored } from "./store.ts";
 import { Task } from "./task.ts";
 
 /** The settings and dependencies of a schedule. */
-export interface ScheduleOptions extends EarlyBackupsOptions {
+export interface ScheduleOptions
+  extends EarlyBackupsOptions, Pick<NodeEnv, "nodeId" | "log" | "clock" | "wallClock"> {
   readonly intervalMs: number;
   readonly keep: number;
   /** Continuous backup, which uses these backups as its bases, and its retention. */
   readonly continuous: ContinuousBackup;
   readonly continuousMs: number;
-  readonly nodeId: NodeId;
   /** Differs for each start of this node. */
   readonly incarnation: string;
   readonly clusterId: () => string;
-  /** Returns the epoch of the cluster map. */
   readonly epoch: () => number;
   /** Returns why no backup may be taken now, or null. */
   readonly obstacle: () => string | null;
@@ -40,9 +38,6 @@ export interface ScheduleOptions extends EarlyBackupsOptions {
   readonly namespaces: () => readonly string[];
   /** Called for each namespace that a verified backup lacks, though it existed all the time. */
   readonly onOmitted: (namespace: string, target: string) => void;
-  readonly log: Log;
-  readonly clock: () => number;
-  readonly wallClock: () => number;
 }
 
 /** A node acts only after this much continuous contact with the meta shard. */

@@ -17,8 +17,7 @@ export interface ArcRunnerOptions extends Pick<
   readonly runArcMove: (move: ArcMove, control: ArcMoveControl) => Promise<ArcMoveEnd>;
 }
 
-/** How far an attempt has come. */
-export interface AttemptProgress {
+interface AttemptProgress {
   readonly stage: string;
   readonly isReleased: boolean;
   readonly keys: number;
