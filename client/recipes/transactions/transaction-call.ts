@@ -274,7 +274,7 @@ const pauseMsPerRival = 50;
  */
 export function pauseLimitMs(contention: Contention): number {
   const { conflicts, attemptMs, leftMs, overloadMs = 0, rivals = 0 } = contention;
-  const growth = 4 ** conflicts;
+  const growth = Math.min(4 ** conflicts, crowdPauseMsMax);
   const ownMs = Math.min(Math.max(1, attemptMs) * growth, pauseMsMax, leftMs * leftShareMax);
   const crowdMs = Math.min(
     Math.max(overloadMs * growth, rivals * pauseMsPerRival),
