@@ -59,11 +59,11 @@ test("a plain node and `flotilla get` load no module that only other uses need",
   // prom-client itself loads @opentelemetry/api.
   const optional =
     /node_modules\/(@aws-sdk|@smithy|@opentelemetry\/(?!api\/)|@peculiar|swagger-ui|lit-html|uplot|typebox|ajv|jose)|server\/(protocols\/etcd|base\/login)\/|\/contenders\.ts$/;
-  assert.equal(loaded(ofNode, /server\/node\.ts$/).length, 1);
+  assert.equal(loaded(ofNode, /server\/node-process\.ts$/).length, 1);
   assert.deepEqual(loaded(ofNode, optional), []);
   const ofOtherCommands =
-    /node_modules\/(?!commander\/)|\/(server|storage)\/|client\/(flotilla|cli\/(keys|health|restore))/;
-  assert.equal(loaded(ofGet, /cli\/get\.ts$/).length, 1);
+    /node_modules\/(?!commander\/)|\/(server|storage)\/|client\/(api\/flotilla|cli\/(keys\/keys|health|restore|standby))/;
+  assert.equal(loaded(ofGet, /cli\/keys\/get\.ts$/).length, 1);
   assert.deepEqual(loaded(ofGet, ofOtherCommands), []);
 });
 

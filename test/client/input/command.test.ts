@@ -82,8 +82,8 @@ test("In a script, the command", async (context) => {
     await writeFile(join(folder, "hook.mjs"), hook);
     const { code, stderr } = await run("node --import ./hook.mjs flotilla get a > /dev/null");
     assert.equal(code, 0, stderr);
-    assert.match(stderr, /client\/caller\.ts/);
-    assert.doesNotMatch(stderr, /client\/(flotilla|lock|watch)\.ts/);
+    assert.match(stderr, /client\/connection\/caller\.ts/);
+    assert.doesNotMatch(stderr, /client\/.*\/(flotilla|lock|watch)\.ts/);
   });
 
   await context.test("runs a transaction from Windows, and prints every result", async () => {
