@@ -383,9 +383,11 @@ function setFrameWindow(server: Server, windowBytes: number, isReader: () => boo
     }
   };
   const http2Servers: unknown = Reflect.get(server, "http2Servers");
-  for (const http2 of http2Servers instanceof Map ? http2Servers.keys() : []) {
-    if (http2 instanceof EventEmitter) {
-      http2.prependListener("stream", onStream);
+  if (http2Servers instanceof Map) {
+    for (const http2 of http2Servers.keys()) {
+      if (http2 instanceof EventEmitter) {
+        http2.prependListener("stream", onStream);
+      }
     }
   }
 }

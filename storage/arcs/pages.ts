@@ -170,9 +170,9 @@ async function walk(
       for (let rows; (rows = await scan.next(rowsPerStep)).length > 0;) {
         for (const row of rows) {
           const isMoving = !tables.has(number) || rowMoves(table, row, moves);
-          const goesOn = !(isMoving || needsAll) || take(table, row, isMoving);
+          const isFull = (isMoving || needsAll) && !take(table, row, isMoving);
           scanned += 1;
-          if (!goesOn || scanned >= scannedRowsMax) {
+          if (isFull || scanned >= scannedRowsMax) {
             return { ...firstCursor, table: number, key: keyAfter(row.key) };
           }
         }

@@ -108,12 +108,14 @@ export function changeDamageFile(
       renameSync(`${path}.new`, path);
     }
     // Windows cannot sync a directory.
-    for (const path of process.platform === "win32" ? [] : [folder, dirname(folder)]) {
-      const directory = openSync(path, "r");
-      try {
-        fsyncSync(directory);
-      } finally {
-        closeSync(directory);
+    if (process.platform !== "win32") {
+      for (const path of [folder, dirname(folder)]) {
+        const directory = openSync(path, "r");
+        try {
+          fsyncSync(directory);
+        } finally {
+          closeSync(directory);
+        }
       }
     }
   } catch (error) {

@@ -207,10 +207,12 @@ export class HeldTables {
  */
 function restoreDeleted(store: string): void {
   const folder = join(store, heldFolder);
-  for (const name of existsSync(folder) ? readdirSync(folder) : []) {
-    const path = tablePath(store, { number: Number(name) });
-    if (/^\d+$/.test(name) && !existsSync(path)) {
-      renameSync(join(folder, name), path);
+  if (existsSync(folder)) {
+    for (const name of readdirSync(folder)) {
+      const path = tablePath(store, { number: Number(name) });
+      if (/^\d+$/.test(name) && !existsSync(path)) {
+        renameSync(join(folder, name), path);
+      }
     }
   }
 }

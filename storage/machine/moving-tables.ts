@@ -234,14 +234,16 @@ function storeTimed(
   body: Uint8Array | null,
 ): void {
   const old = store.get(table, key);
-  for (const { of } of old === null ? [] : deadlinesOfRow(table, { key, body: old })) {
-    deadlines.remove(of);
+  if (old !== null) {
+    for (const { of } of deadlinesOfRow(table, { key, body: old })) {
+      deadlines.remove(of);
+    }
   }
   storeRow(store, table, key, body);
-  for (const { of, ttlMs, time, revision } of body === null
-    ? []
-    : deadlinesOfRow(table, { key, body })) {
-    deadlines.remove(of);
-    deadlines.restore(of, ttlMs, time, revision);
+  if (body !== null) {
+    for (const { of, ttlMs, time, revision } of deadlinesOfRow(table, { key, body })) {
+      deadlines.remove(of);
+      deadlines.restore(of, ttlMs, time, revision);
+    }
   }
 }

@@ -229,11 +229,13 @@ function bytesEndedWith(
   }
   const body = store.get(stateTable.groups, key);
   let bytes = body?.length ?? 0;
-  for (const member of body === null ? [] : decodeStoredGroup(body).keys) {
-    if (bytes >= sweepBytesMax) {
-      break;
+  if (body !== null) {
+    for (const member of decodeStoredGroup(body).keys) {
+      if (bytes >= sweepBytesMax) {
+        break;
+      }
+      bytes += deletionBytes + store.lengthOf(stateTable.keys, member);
     }
-    bytes += deletionBytes + store.lengthOf(stateTable.keys, member);
   }
   return bytes;
 }

@@ -52,13 +52,15 @@ export class RetryWindows {
     this.#touched.clear();
     this.#isDirectoryDirty = false;
     const directory = this.#store.get(stateTable.retryWindowDirectory, soleRow);
-    for (const name of directory === null ? [] : decodeWith(directoryField.read, directory)) {
-      const body = this.#store.get(stateTable.retryWindows, Buffer.from(name));
-      if (body !== null) {
-        this.#windows.set(
-          name,
-          decodeWith((reader) => readWindow(reader, name), body),
-        );
+    if (directory !== null) {
+      for (const name of decodeWith(directoryField.read, directory)) {
+        const body = this.#store.get(stateTable.retryWindows, Buffer.from(name));
+        if (body !== null) {
+          this.#windows.set(
+            name,
+            decodeWith((reader) => readWindow(reader, name), body),
+          );
+        }
       }
     }
   }

@@ -240,20 +240,22 @@ class DownloadReader {
     let error: unknown = new Error("the answer does not have all bytes that were asked for");
     try {
       attempt.startSilenceTimer();
-      for await (const chunk of at > from ? [] : opened.chunks) {
-        attempt.signal.throwIfAborted();
-        // A node or a proxy may ignore the range.
-        const piece = chunk.subarray(Math.max(0, from - at), Math.max(0, end - at));
-        at += chunk.length;
-        if (piece.length > 0) {
-          attempt.stopSilenceTimer();
-          yield piece;
-          this.#attempts.advanced();
+      if (at <= from) {
+        for await (const chunk of opened.chunks) {
+          attempt.signal.throwIfAborted();
+          // A node or a proxy may ignore the range.
+          const piece = chunk.subarray(Math.max(0, from - at), Math.max(0, end - at));
+          at += chunk.length;
+          if (piece.length > 0) {
+            attempt.stopSilenceTimer();
+            yield piece;
+            this.#attempts.advanced();
+          }
+          if (at >= end && end < opened.sizeBytes) {
+            break;
+          }
+          attempt.startSilenceTimer();
         }
-        if (at >= end && end < opened.sizeBytes) {
-          break;
-        }
-        attempt.startSilenceTimer();
       }
     } catch (thrown) {
       error = thrown;

@@ -177,9 +177,11 @@ async function findIncomplete(
   signal?: AbortSignal,
 ): Promise<void> {
   for await (const entry of client.list({ keysOnly: true, signal })) {
+    if (!entry.large) {
+      continue;
+    }
     try {
-      for await (const _piece of (entry.large && (await client.download(entry, { signal }))) ??
-        []) {
+      for await (const _piece of (await client.download(entry, { signal })) ?? []) {
         // Only a failure matters.
       }
     } catch (error) {

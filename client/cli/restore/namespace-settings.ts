@@ -11,12 +11,14 @@ export async function noteReplacedSettings(
   caller: Caller,
   heads: readonly NamedSettings[],
 ): Promise<void> {
-  for (const old of heads.length > 0 ? await namespacesOf(caller) : []) {
-    const head = heads.find(({ name }) => name === old.name);
-    if (head !== undefined && differ(old, head)) {
-      note(
-        `The namespace ${old.name} gets the settings of the backup: ${settingsText(head)}, instead of ${settingsText(old)}.`,
-      );
+  if (heads.length > 0) {
+    for (const old of await namespacesOf(caller)) {
+      const head = heads.find(({ name }) => name === old.name);
+      if (head !== undefined && differ(old, head)) {
+        note(
+          `The namespace ${old.name} gets the settings of the backup: ${settingsText(head)}, instead of ${settingsText(old)}.`,
+        );
+      }
     }
   }
 }

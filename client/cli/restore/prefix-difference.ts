@@ -111,11 +111,13 @@ export class PrefixDifference {
       const operations = waiting
         .splice(0)
         .map((it) => ({ op: "delete", key: it.keyBytes, ifRevision: it.revision }) as const);
-      for (const result of operations.length > 0 ? await this.#client.batch(operations) : []) {
-        if (result instanceof FlotillaError && result.code !== "precondition_failed") {
-          throw result;
+      if (operations.length > 0) {
+        for (const result of await this.#client.batch(operations)) {
+          if (result instanceof FlotillaError && result.code !== "precondition_failed") {
+            throw result;
+          }
+          counts[result instanceof FlotillaError ? "kept" : "deleted"] += 1;
         }
-        counts[result instanceof FlotillaError ? "kept" : "deleted"] += 1;
       }
     };
     for await (const entry of this.#client.list({ prefix: this.#prefix, keysOnly: true })) {

@@ -76,11 +76,11 @@ export async function changeOfSegments(segments: SegmentRange): Promise<StandbyC
     } else if (part === "groups") {
       yield [...changes.groups.values()].flatMap((it) => (it.time ? [] : dropOf(it.name, true)));
     }
-    for (const each of part === "namespaces"
-      ? kept.filter((it) => changes.keys.has(it.shard))
-      : []) {
-      yield [namespaceHeadOf(each, each.revision)];
-      yield* dropsIn(each.shard);
+    if (part === "namespaces") {
+      for (const each of kept.filter((it) => changes.keys.has(it.shard))) {
+        yield [namespaceHeadOf(each, each.revision)];
+        yield* dropsIn(each.shard);
+      }
     }
   }
   async function* records(part: Parameters<StandbyChange["records"]>[0]): RecordBatches {
@@ -89,9 +89,11 @@ export async function changeOfSegments(segments: SegmentRange): Promise<StandbyC
       yield* changes.recordsOf(0);
       yield* changes.answers();
     }
-    for (const each of part === "namespaces" ? namespaces : []) {
-      yield [namespaceHeadOf(each, each.revision)];
-      yield* changes.recordsOf(each.shard);
+    if (part === "namespaces") {
+      for (const each of namespaces) {
+        yield [namespaceHeadOf(each, each.revision)];
+        yield* changes.recordsOf(each.shard);
+      }
     }
   }
   const [needs, disk] = [new RestoreNeeds(), new DiskEstimate()];
@@ -153,8 +155,10 @@ class ExistingKeys {
   }
 
   async *drops(isGroup = false): RecordBatches {
-    for await (const items of this.count > this.sameCount ? this.#list() : []) {
-      yield items.flatMap(({ name }) => (this.stays(name) ? [] : dropOf(name, isGroup)));
+    if (this.count > this.sameCount) {
+      for await (const items of this.#list()) {
+        yield items.flatMap(({ name }) => (this.stays(name) ? [] : dropOf(name, isGroup)));
+      }
     }
   }
 }

@@ -200,9 +200,11 @@ export class StandbyClient {
     await this.#step(target, during, withoutUsers(outline, kept), this.#sizesOf(change, wasWhole));
     this.hasChanged = true;
     const admin = new NamespaceAdmin(caller);
-    for (const { name } of this.hasSteps ? [] : await admin.list()) {
-      if (!kept.includes(name)) {
-        await admin.delete(name);
+    if (!this.hasSteps) {
+      for (const { name } of await admin.list()) {
+        if (!kept.includes(name)) {
+          await admin.delete(name);
+        }
       }
     }
     // The requests of one call run at the same time, and a TTL group must lose its keys first.

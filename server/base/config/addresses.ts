@@ -111,12 +111,14 @@ function listOf(written: string): readonly string[] {
 /** Parses the addresses of the first nodes: `n1=host:port,n2=host:port`. */
 export function parseInitialCluster(written: string): Parsed<ReadonlyMap<NodeId, string>> | null {
   const nodes = new Map<NodeId, string>();
-  for (const pair of written === "" ? [] : written.split(",")) {
-    const [id = "", address = "", ...rest] = pair.trim().split("=");
-    if (!isNodeId(id) || !isAddress(address) || rest.length > 0 || nodes.has(NodeId(id))) {
-      return null;
+  if (written !== "") {
+    for (const pair of written.split(",")) {
+      const [id = "", address = "", ...rest] = pair.trim().split("=");
+      if (!isNodeId(id) || !isAddress(address) || rest.length > 0 || nodes.has(NodeId(id))) {
+        return null;
+      }
+      nodes.set(NodeId(id), address);
     }
-    nodes.set(NodeId(id), address);
   }
   return { value: nodes };
 }

@@ -31,14 +31,16 @@ export const etcdSettings = {
 
 function parsePorts(written: string): Parsed<readonly EtcdPort[]> | null {
   const ports: EtcdPort[] = [];
-  for (const entry of written === "" ? [] : written.split(",")) {
-    const [, namespace = "default", digits] = /^(?:([^=]+)=)?(\d{1,5})$/.exec(entry.trim()) ?? [];
-    const port = Number(digits);
-    const isTaken = port > 0 && ports.some((other) => other.port === port);
-    if (!(port <= 65_535) || isTaken || !namespaceNamePattern.test(namespace)) {
-      return null;
+  if (written !== "") {
+    for (const entry of written.split(",")) {
+      const [, namespace = "default", digits] = /^(?:([^=]+)=)?(\d{1,5})$/.exec(entry.trim()) ?? [];
+      const port = Number(digits);
+      const isTaken = port > 0 && ports.some((other) => other.port === port);
+      if (!(port <= 65_535) || isTaken || !namespaceNamePattern.test(namespace)) {
+        return null;
+      }
+      ports.push({ namespace, port });
     }
-    ports.push({ namespace, port });
   }
   return { value: ports };
 }

@@ -206,11 +206,13 @@ export class Settlement {
     const report = (detail: string, shard: ShardId) =>
       onEvent({ kind: "recovered", detail, shard });
     const isFirst = mark?.phase !== "opening" || mark.attempt <= term;
-    for (const { shard, name, keys } of isFirst ? await namespaces.settle() : []) {
-      report(
-        `the load of the namespace ${name} has stopped after ${keys} keys, so it ${fateOfIncomplete(name)}`,
-        shard,
-      );
+    if (isFirst) {
+      for (const { shard, name, keys } of await namespaces.settle()) {
+        report(
+          `the load of the namespace ${name} has stopped after ${keys} keys, so it ${fateOfIncomplete(name)}`,
+          shard,
+        );
+      }
     }
     if (mark?.phase === "opening" && !(await this.#mayOpen(mark, namespaces))) {
       // The higher attempt hands the restore back to the operator's requests.

@@ -59,10 +59,12 @@ export class NamespaceRights {
       targets: () => needs().map(([, range]) => this.#target(range)),
       check: (principal) => {
         const isFree = principal.kind !== "user";
-        for (const [permission, range] of isFree ? [] : needs()) {
-          const denial = lacksInRange(principal, permission, this.#named(range));
-          if (denial !== null) {
-            return { permission, on: this.#target(range).name };
+        if (!isFree) {
+          for (const [permission, range] of needs()) {
+            const denial = lacksInRange(principal, permission, this.#named(range));
+            if (denial !== null) {
+              return { permission, on: this.#target(range).name };
+            }
           }
         }
         return null;

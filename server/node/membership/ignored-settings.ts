@@ -7,8 +7,10 @@ export function warnOfIgnoredSettings(
   { config, log }: Pick<ClusterNodeOptions, "config" | "log">,
   { map }: { readonly map: ClusterMap | null },
 ): void {
-  for (const sentence of map === null ? [] : ignoredSettings(config, map)) {
-    log.warn({}, sentence);
+  if (map !== null) {
+    for (const sentence of ignoredSettings(config, map)) {
+      log.warn({}, sentence);
+    }
   }
 }
 

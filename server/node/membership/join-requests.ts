@@ -69,10 +69,12 @@ export class JoinRequests {
       }
     }
     const ids = new Set(this.#map?.nodes.map(({ id }) => id));
-    for (const { id, instanceId } of this.#map === null ? [] : map.nodes) {
-      if (!known.has(instanceId) && !isBanned({ instanceId })) {
-        this.#arriving.set(instanceId, nowMs);
-        this.#options.onArrival(id, !ids.has(id));
+    if (this.#map !== null) {
+      for (const { id, instanceId } of map.nodes) {
+        if (!known.has(instanceId) && !isBanned({ instanceId })) {
+          this.#arriving.set(instanceId, nowMs);
+          this.#options.onArrival(id, !ids.has(id));
+        }
       }
     }
     this.#map = map;

@@ -84,8 +84,10 @@ export class Compactions implements Compactor {
     const startMs = performance.now() + pauseMs;
     try {
       await run.pause(pauseMs);
-      for (const reclaimer of scrubber.hasFoundDamage ? [] : reclaimers) {
-        await reclaimer.reclaim(run);
+      if (!scrubber.hasFoundDamage) {
+        for (const reclaimer of reclaimers) {
+          await reclaimer.reclaim(run);
+        }
       }
     } catch (error) {
       // `DiskSpaceMonitor` reports a full disk.

@@ -73,8 +73,10 @@ export class DiskUpkeep {
     this.#spaceWatch = new DiskSpaceMonitor({
       space: directory.space,
       compact: async () => {
-        for (const reclaimer of this.#scrubber.hasFoundDamage ? [] : reclaimers) {
-          await reclaimer.freeAllSpace();
+        if (!this.#scrubber.hasFoundDamage) {
+          for (const reclaimer of reclaimers) {
+            await reclaimer.freeAllSpace();
+          }
         }
       },
       log,

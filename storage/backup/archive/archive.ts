@@ -417,13 +417,15 @@ function checkClustersKnown(
   [chosen]: readonly ClusterHistory[],
 ): void {
   const lasts = new Map(chains.map((it) => [it.chain.cluster, it]));
-  for (const [cluster, { head, problems }] of isWhole && given === undefined ? lasts : []) {
-    const [problem] = head === null ? problems.values() : [];
-    if (problem && chosen && ![chosen.clusterId, ownId].some((id) => id?.startsWith(cluster))) {
-      throw ambiguousHistory(
-        `the history of the cluster ${cluster} is unknown: ${problem}`,
-        histories,
-      );
+  if (isWhole && given === undefined) {
+    for (const [cluster, { head, problems }] of lasts) {
+      const [problem] = head === null ? problems.values() : [];
+      if (problem && chosen && ![chosen.clusterId, ownId].some((id) => id?.startsWith(cluster))) {
+        throw ambiguousHistory(
+          `the history of the cluster ${cluster} is unknown: ${problem}`,
+          histories,
+        );
+      }
     }
   }
 }

@@ -229,8 +229,10 @@ class Fold {
     if (section === "native" || section?.changes !== undefined) {
       yield* this.#changes.recordsOf(section === "native" ? 0 : section.shard);
     }
-    for await (const answers of section === "native" ? this.#changes.answers() : []) {
-      yield answers.filter(({ outcome }) => outcome.length > 0);
+    if (section === "native") {
+      for await (const answers of this.#changes.answers()) {
+        yield answers.filter(({ outcome }) => outcome.length > 0);
+      }
     }
   }
 

@@ -43,8 +43,10 @@ async function fetchSegment(
   const segment = await segments.open(number);
   const { manifest } = segment;
   const kept: (readonly BackupRecord[])[] = [];
-  for await (const records of manifest.record_bytes <= wholeBytesMax ? batchesOf(segment) : []) {
-    kept.push(records);
+  if (manifest.record_bytes <= wholeBytesMax) {
+    for await (const records of batchesOf(segment)) {
+      kept.push(records);
+    }
   }
   return {
     number,

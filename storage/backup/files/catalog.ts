@@ -66,9 +66,11 @@ export async function checkFiles(
       if (size !== bytes) {
         return damaged(path, `it has ${size} bytes instead of ${bytes}`);
       }
-      for await (const chunk of depth === "bytes" ? target.read(name, signal) : []) {
-        hash.update(chunk);
-        onProgress?.();
+      if (depth === "bytes") {
+        for await (const chunk of target.read(name, signal)) {
+          hash.update(chunk);
+          onProgress?.();
+        }
       }
     } catch (error) {
       if (!(error instanceof BackupError)) {

@@ -13,17 +13,19 @@ export async function* heldLocks(
   { map, shards }: ObservedCluster,
   signal: AbortSignal,
 ): AsyncGenerator<readonly MovedLock[]> {
-  for (const { id } of hasFeature(map.featureLevel, "moved_locks") ? shards : []) {
-    let start: Uint8Array | null = new Uint8Array(0);
-    while (start !== null) {
-      const context = ownContext(env.clock() + requestMs, { signal });
-      const query = { type: "held_locks", start } as const;
-      const { value } = await router.queryShard(id, query, linearizable, context);
-      if (value.type !== "held_locks") {
-        throw new Error(`shard ${id} has not listed its locks`);
+  if (hasFeature(map.featureLevel, "moved_locks")) {
+    for (const { id } of shards) {
+      let start: Uint8Array | null = new Uint8Array(0);
+      while (start !== null) {
+        const context = ownContext(env.clock() + requestMs, { signal });
+        const query = { type: "held_locks", start } as const;
+        const { value } = await router.queryShard(id, query, linearizable, context);
+        if (value.type !== "held_locks") {
+          throw new Error(`shard ${id} has not listed its locks`);
+        }
+        yield value.locks;
+        start = value.next;
       }
-      yield value.locks;
-      start = value.next;
     }
   }
 }

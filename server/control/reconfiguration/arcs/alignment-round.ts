@@ -97,8 +97,10 @@ export class AlignmentRound {
       // Nothing is changed before the meta shard has confirmed this node's map.
       await this.#newId();
       await this.#align(misaligned, statuses);
-      for (const { shard, transfer } of misaligned.size === 0 ? ownerless : []) {
-        await this.#abandon(shard, transfer);
+      if (misaligned.size === 0) {
+        for (const { shard, transfer } of ownerless) {
+          await this.#abandon(shard, transfer);
+        }
       }
     }
     return false;

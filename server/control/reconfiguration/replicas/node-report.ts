@@ -94,12 +94,14 @@ export function reportOf(
 function neededShards(replicas: readonly Replica[], map: ClusterMap | null): readonly ShardId[] {
   const retired = map?.shards.filter((shard) => shard.retired === true) ?? [];
   const needed = new Set<ShardId>();
-  for (const { shard, raft, machine } of retired.length > 0 ? replicas : []) {
-    if (raft.isLeader && machine instanceof KvStateMachine) {
-      const { parts, decisions } = machine.ledger;
-      parts.forEach(({ attempt }) => needed.add(attempt.home));
-      if (parts.size + decisions.size > 0) {
-        needed.add(shard);
+  if (retired.length > 0) {
+    for (const { shard, raft, machine } of replicas) {
+      if (raft.isLeader && machine instanceof KvStateMachine) {
+        const { parts, decisions } = machine.ledger;
+        parts.forEach(({ attempt }) => needed.add(attempt.home));
+        if (parts.size + decisions.size > 0) {
+          needed.add(shard);
+        }
       }
     }
   }

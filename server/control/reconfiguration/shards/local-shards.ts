@@ -59,11 +59,13 @@ export class LocalShards {
       forgotten
         .filter((shard) => asked.has(shard))
         .forEach((shard) => multiRaft.hosted.discard(shard));
-      for (const { id: shard, voters } of outcome === "ready" ? this.#unborn() : []) {
-        if (asked.has(shard)) {
-          const none = { votersOutgoing: [], learners: [], learnersNext: [], autoLeave: false };
-          const configuration = { voters, ...none };
-          multiRaft.hosted.create({ shard, configuration, isQuarantined: false, isFirst: true });
+      if (outcome === "ready") {
+        for (const { id: shard, voters } of this.#unborn()) {
+          if (asked.has(shard)) {
+            const none = { votersOutgoing: [], learners: [], learnersNext: [], autoLeave: false };
+            const configuration = { voters, ...none };
+            multiRaft.hosted.create({ shard, configuration, isQuarantined: false, isFirst: true });
+          }
         }
       }
     });

@@ -75,12 +75,14 @@ export async function* framePieces(
     }
     let left = part.bytes;
     try {
-      for await (const piece of failures.length === 0 ? part.pieces() : []) {
-        if (piece.length > left) {
-          throw checks.changed();
+      if (failures.length === 0) {
+        for await (const piece of part.pieces()) {
+          if (piece.length > left) {
+            throw checks.changed();
+          }
+          left -= piece.length;
+          yield piece;
         }
-        left -= piece.length;
-        yield piece;
       }
     } catch (error) {
       failures.push(error);

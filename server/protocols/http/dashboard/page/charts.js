@@ -130,7 +130,7 @@ function markLostNodes({ ctx, bbox, valToPos }) {
   ctx.textAlign = "right";
   /** @type {{ x: number, nodes: Set<string | undefined> }[]} */
   const labels = [];
-  const textOf = (/** @type {(typeof labels)[number]} */ { nodes }) =>
+  const legendOf = (/** @type {(typeof labels)[number]} */ { nodes }) =>
     `${nodes.size > 3 ? `${nodes.size} nodes` : [...nodes].reverse().join(", ")} lost `;
   for (const { kind, at, node_id: node } of state.events) {
     const x = valToPos((Date.parse(at) + history.aheadMs) / 1000, "x", true);
@@ -140,14 +140,16 @@ function markLostNodes({ ctx, bbox, valToPos }) {
       ctx.lineTo(x, bbox.top + bbox.height);
       ctx.stroke();
       const last = labels.at(-1);
-      if (last !== undefined && x >= last.x - ctx.measureText(textOf(last)).width) {
+      if (last !== undefined && x >= last.x - ctx.measureText(legendOf(last)).width) {
         last.nodes.add(node);
       } else {
         labels.push({ x, nodes: new Set([node]) });
       }
     }
   }
-  labels.forEach((label) => ctx.fillText(textOf(label), label.x, bbox.top - 6 * devicePixelRatio));
+  labels.forEach((label) =>
+    ctx.fillText(legendOf(label), label.x, bbox.top - 6 * devicePixelRatio),
+  );
   ctx.restore();
 }
 
