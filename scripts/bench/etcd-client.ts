@@ -78,20 +78,17 @@ export class EtcdClient {
     });
   }
 
-  /** Calls a method such as `KV/Put`. `signal` cancels the call. */
-  call(name: string, request: object, signal?: AbortSignal): Promise<Answer> {
+  /** Calls a method such as `KV/Put`. */
+  call(name: string, request: object): Promise<Answer> {
     const { path, requestSerialize: encode, responseDeserialize: decode } = methodOf(name);
     return new Promise((resolve, reject) => {
-      const cancel = (): void => call.cancel();
-      const call = this.#client.makeUnaryRequest(path, encode, decode, request, (error, answer) => {
-        signal?.removeEventListener("abort", cancel);
+      this.#client.makeUnaryRequest(path, encode, decode, request, (error, answer) => {
         if (answer === undefined) {
           reject(error ?? new Error("no answer"));
         } else {
           resolve(answer);
         }
       });
-      signal?.addEventListener("abort", cancel);
     });
   }
 

@@ -18,7 +18,7 @@ export interface CrowdClient {
   readonly close: () => Promise<void> | void;
 }
 
-/** Opens the client with this number. Clients begin at different nodes. `stop` ends lock waits. */
+/** Opens the client with this number. Clients begin at different nodes. `stop` may end waits. */
 export type Connect = (number: number, stop: AbortSignal) => CrowdClient;
 
 /** etcd's client has no pauses after conflicts, so the suite adds some like those of Flotilla. */
@@ -52,7 +52,7 @@ export async function flotillaClients(urls: readonly string[], checkout: string)
 export async function etcdClients(urls: readonly string[]): Promise<Connect> {
   const { Etcd3, STMConflictError } = await import("etcd3");
   const isConflict = (error: unknown): boolean => error instanceof STMConflictError;
-  return (number, stop) => {
+  return (number) => {
     const [url = ""] = rotated(urls, number);
     const client = new Etcd3({ hosts: url });
     const locks = new EtcdClient(url);
@@ -71,7 +71,8 @@ export async function etcdClients(urls: readonly string[]): Promise<Connect> {
         const lease = randomInt(1, 2 ** 48);
         await locks.call("Lease/LeaseGrant", { ID: lease, TTL: leaseSeconds });
         return async () => {
-          const { key } = await locks.call("Lock/Lock", { name: Buffer.from(name), lease }, stop);
+          // A wait is never cancelled: after a thousand cancellations, etcd passed on no lock.
+          const { key } = await locks.call("Lock/Lock", { name: Buffer.from(name), lease });
           await locks.call("Lock/Unlock", { key });
         };
       },
