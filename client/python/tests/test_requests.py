@@ -193,7 +193,8 @@ def test_update_pauses_longer_for_each_rival(monkeypatch):
     plan = multi_key.update(CLUSTER, ["k"], lambda _: [Delete("k")], timeout=10)
     pauses = []
 
-    def wait(_turn, _keys, pause, _end):
+    def wait(turn, _keys, pause, _end):
+        turn.end()
         pauses.append(pause)
         return True
         yield
