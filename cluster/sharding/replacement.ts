@@ -156,10 +156,8 @@ export class NodeChooser {
       .filter(({ id }) => !shard.voters.includes(id))
       .filter(({ id }) => machines.allows(present, { from, to: [id] }, size))
       .map(({ id, zone }) => {
-        const [onMachine, inLane] = [
-          machines.countOnMachine(staying, id),
-          machines.countInLane(staying, id),
-        ];
+        const onMachine = machines.countOnMachine(staying, id);
+        const inLane = machines.countInLane(staying, id);
         return { id, onMachine, inZone: crowd(zone), inLane };
       })
       .sort(

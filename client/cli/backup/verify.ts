@@ -51,7 +51,8 @@ export async function verify(input: Input): Promise<void> {
 
 /** Checks every segment of a chain, and names all that are missing, damaged or out of place. */
 async function verifyChain(input: Input, parent: Target, chain: Chain): Promise<void> {
-  const [key, { numbers }] = [await keyOf(input), await listSegmentPage(chain, 0)];
+  const key = await keyOf(input);
+  const { numbers } = await listSegmentPage(chain, 0);
   const known = (await readHead(chain, {}))?.number ?? 0;
   const first = await firstNonEmptyFolder(chain, numbers[0] ?? 1, known - 1);
   const last = (await listSegmentPage(chain, known)).numbers.at(-1) ?? known;

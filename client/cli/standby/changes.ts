@@ -96,7 +96,8 @@ export async function changeOfSegments(segments: SegmentRange): Promise<StandbyC
       }
     }
   }
-  const [needs, disk] = [new RestoreNeeds(), new DiskEstimate()];
+  const needs = new RestoreNeeds();
+  const disk = new DiskEstimate();
   for (const part of ["keys", "namespaces"] as const) {
     for await (const batch of records(part)) {
       for (const record of batch) {

@@ -230,7 +230,8 @@ class Import {
   }
 
   async *#items(isWriting: boolean): AsyncGenerator<ImportItem> {
-    const [source, context] = [this.#source, { ...this.#context, keepsLarge: isWriting }];
+    const source = this.#source;
+    const context = { ...this.#context, keepsLarge: isWriting };
     const items =
       source instanceof EtcdSource
         ? source.items(isWriting ? context.warn : null)

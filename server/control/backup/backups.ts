@@ -173,7 +173,8 @@ export class Backups implements BackupSource {
       yield Buffer.concat([encodeFailure(detail), blockOf({ type: "end", ...counts })]);
       throw new ServiceError(lost.length > 0 ? "damaged" : "value_incomplete", detail);
     }
-    [this.#hasFoundDamage, this.#checkedRecovery] = [false, recovery];
+    this.#hasFoundDamage = false;
+    this.#checkedRecovery = recovery;
     this.#end(run, "ok", `backup ${id} has read ${allKeysOf(counts)} keys`);
     yield blockOf({ type: "end", ...counts });
   }

@@ -104,7 +104,8 @@ function isExchange(moves: readonly TrackedMove[]): boolean {
 }
 
 function describe({ shard, from, to }: TrackedMove): string {
-  const [lost, gained] = [from.join(" and "), to.join(" and ")];
+  const lost = from.join(" and ");
+  const gained = to.join(" and ");
   const how =
     gained === "" ? `left ${lost}` : lost === "" ? `added ${gained}` : `${lost} to ${gained}`;
   return `the replicas of shard ${shard} have moved: ${how}`;

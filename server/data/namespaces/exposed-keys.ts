@@ -52,19 +52,20 @@ export class ExposedKeys {
 
   async #search(): Promise<ExposedKey | undefined> {
     const grants = this.#grants();
-    if (grants.length > 0) {
-      for (const shard of this.#options.ledShards()) {
-        let key: Uint8Array | undefined = root;
-        for (const { role, prefix } of grants) {
-          if (Buffer.compare(key, prefix) <= 0) {
-            key = await this.#firstKey(shard, prefix);
-          }
-          if (key === undefined) {
-            break;
-          }
-          if (startsWith(key, prefix)) {
-            return { role, prefix: String(Buffer.from(prefix)), key: String(Buffer.from(key)) };
-          }
+    if (grants.length === 0) {
+      return undefined;
+    }
+    for (const shard of this.#options.ledShards()) {
+      let key: Uint8Array | undefined = root;
+      for (const { role, prefix } of grants) {
+        if (Buffer.compare(key, prefix) <= 0) {
+          key = await this.#firstKey(shard, prefix);
+        }
+        if (key === undefined) {
+          break;
+        }
+        if (startsWith(key, prefix)) {
+          return { role, prefix: String(Buffer.from(prefix)), key: String(Buffer.from(key)) };
         }
       }
     }
