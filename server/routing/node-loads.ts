@@ -30,7 +30,7 @@ const sharedForMs = 250;
 /** The first feature level at which nodes answer requests for their load. */
 const levelWithLoads = 2;
 
-/** What a caller wants besides the load: nothing, the health report (true), sizes or usage. */
+/** The addition to the load that a caller wants: none, the health report (true), sizes or usage. */
 type Addition = boolean | "sizes" | "usage";
 
 /** The additions that a request names by one byte, which is their position plus 1. */

@@ -21,7 +21,7 @@ import type { StateContext, StateRecords } from "./database-state-batch.ts";
 import type { StateChange } from "./state-note.ts";
 import { newShardHead, type ShardHead } from "./shard-head.ts";
 
-/** What all batches of a store share: the heads of the replicas, and the writing functions. */
+/** All batches of a store share these heads of the replicas, and these writing functions. */
 export interface BatchContext extends StateContext {
   /** The head of each replica as of the newest batch, which may not be written yet. */
   readonly heads: Map<ShardId, ShardHead>;

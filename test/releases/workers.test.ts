@@ -103,6 +103,7 @@ test("Workers and nodes of this version and of the previous release", async (con
 test("A node of release 0.5.0 cannot requeue one job, and does not move all instead", async (context) => {
   const release = await temporaryDirectory(context);
   if ((await unpackRelease(releaseWithoutJobStarts, release)) === null) {
+    // A shallow clone or an archive has no earlier commits. The gate fails on any skipped test.
     return context.skip(`this copy lacks the commit ${releaseWithoutJobStarts.commit}`);
   }
   await new Checkout(release).run(await temporaryDirectory(context), async (url) => {

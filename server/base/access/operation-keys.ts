@@ -4,7 +4,7 @@ import type { Query } from "../../../storage/commands/queries.ts";
 import type { WatchFilter } from "../api/service.ts";
 import { prefixOfRange } from "./authorize.ts";
 
-/** What an operation acts on: a key or lock, all those with a prefix, or a request's path. */
+/** The target of an operation: a key or lock, all those with a prefix, or a request's path. */
 export interface AccessTarget {
   readonly type: "key" | "prefix" | "path";
   readonly name: Uint8Array;

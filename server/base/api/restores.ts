@@ -130,7 +130,7 @@ export interface NamespaceLoadRequest {
   readonly records: readonly BackupRecord[];
 }
 
-/** What has happened to the keys of one request. */
+/** The outcome for the keys of one request. */
 export interface RestoreCounts {
   written: number;
   /** Keys that exist with the same content. */

@@ -12,7 +12,7 @@ import type { RequestContext, Served } from "../../base/api/service.ts";
 import type { Router } from "../../routing/router.ts";
 import type { ShardPart, TransactionPlan } from "./plan.ts";
 
-/** What one shard's part of a transaction would do, as evaluated without locking keys. */
+/** The result that one shard's part of a transaction would have, found without locking keys. */
 export interface EvaluatedPart extends Served<QueryResultOf<"txn_judge">> {
   readonly part: ShardPart;
 }

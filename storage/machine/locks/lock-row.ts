@@ -20,7 +20,7 @@ export interface StoredLock {
 /** A lock whose queue is not decoded, so that a change costs little more than a copy of its row. */
 export type OpenLock = Omit<StoredLock, "waiters"> & { readonly waiters: LockQueue };
 
-/** What a claim remembers of the take of its job, and of later writes by the holder. */
+/** A claim's record of the take of its job, and of later writes by the holder. */
 export interface ClaimState {
   /** The revision of the key when it was taken, or after its holder has last written it. */
   readonly revision: Revision;

@@ -100,7 +100,7 @@ export const operationSchema = Type.Unsafe<
 /** An operation as it is written in JSON. */
 export type JsonOperation = Static<typeof operationSchema>;
 
-/** What the meaning of a put depends on, besides its own members. */
+/** The facts that decide the meaning of a put, besides its own members. */
 export interface OperationFacts {
   /** See `Keyspace.hasJobStarts`. */
   readonly hasStarts: boolean;
