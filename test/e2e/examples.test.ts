@@ -82,7 +82,7 @@ const pages = [
 ];
 
 /** These pages need clusters of their own: see tutorial.test.ts and production.test.ts. */
-const testedApart = ["docs/tutorial.md", "docs/production.md"];
+const testedApart = ["docs/tutorial.md", "docs/linux.md", "docs/production.md"];
 
 test("the pages show what their commands print, in order and on one cluster", async (context) => {
   const { urls } = await startCluster(context);

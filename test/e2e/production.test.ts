@@ -1,5 +1,5 @@
-// Follows docs/production.md on three local processes. They get the settings of docs/linux.md, to
-// which the checklist sends its reader. linux/package.test.ts runs that page under systemd.
+// Follows docs/linux.md and then docs/production.md, on three local processes.
+// linux/package.test.ts runs the commands for the package under systemd.
 import assert from "node:assert/strict";
 import { mkdir, symlink, writeFile } from "node:fs/promises";
 import { dirname, join } from "node:path";
@@ -46,7 +46,7 @@ async function openShell(folder: string) {
 
 type Shell = Awaited<ReturnType<typeof openShell>>;
 
-/** Starts a node from a settings file, as the checklist says for a Linux without the package. */
+/** Starts a node from a settings file, as docs/install.md says for a Linux without the package. */
 async function startNode(context: TestContext, { options, portOf, here }: Shell, id: string) {
   const shown = linuxBlocks("tee -a /etc/flotilla/flotilla.conf").match(/^[A-Z_]+=.*\n/gm) ?? [];
   const settings = here(shown.join("").replaceAll("$node", id))
@@ -70,7 +70,7 @@ async function backupCatchesUp(shell: Shell): Promise<void> {
   });
 }
 
-test("docs/production.md leads to a protected cluster whose backups restore", async (context) => {
+test("the manual leads to a protected cluster whose backups restore", async (context) => {
   const nodes: Awaited<ReturnType<typeof startNode>>[] = [];
   // The nodes must end before their folder is removed.
   context.after(() => Promise.all(nodes.map(({ kill, ended }) => kill() && ended)));
@@ -87,14 +87,15 @@ test("docs/production.md leads to a protected cluster whose backups restore", as
   const printed = new PrintedNumbers();
   let exported = "";
   let printedMoment = "";
-  for (const { language, text } of codeOf("docs/production.md")) {
+  const checks = codeOf("docs/linux.md").filter(({ language }) => language === "console");
+  for (const { language, text } of [...checks, ...codeOf("docs/production.md")]) {
     if (language === "sh") {
       await shell.run(exported + text);
       exported += (text.match(/^export .*\n/gm) ?? []).join("");
       continue;
     }
     for (const { command, output } of examplesIn(text)) {
-      if (output.includes("Continuous backup:") || command.includes(" restore ")) {
+      if (output.includes("Continuous backup:")) {
         await backupCatchesUp(shell);
       }
       const typed = shell.here(exported + command.replace(moment, printedMoment));

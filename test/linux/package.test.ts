@@ -114,7 +114,9 @@ test("docs/linux.md works as typed, under systemd", { skip }, async (context) =>
   const [own, n1, n2, n3] = all as [Machine, Machine, Machine, Machine];
   const page = new Page(await machines.relay(bucket.AWS_ENDPOINT_URL));
   const healthy = () => own.run(page.block("Upgrade"));
-  const cluster = (at: number) => page.block("Three machines", at);
+  const install = page.block("2. Install the package");
+  const configure = page.block("4. Configure each node");
+  const start = page.block("6. Start the nodes");
 
   /** Runs a subtest. The later ones build on it, so a failure ends the test. */
   async function step(name: string, work: () => Promise<unknown>): Promise<void> {
@@ -128,7 +130,7 @@ test("docs/linux.md works as typed, under systemd", { skip }, async (context) =>
 
   await step("an installation starts nothing, and hides the settings", async () => {
     all.forEach((machine) => hand(machine, oldPackage));
-    await Promise.all(all.map((machine) => machine.run(page.block("Install"))));
+    await Promise.all(all.map((machine) => machine.run(install)));
     assert.equal(await show(n1, "ActiveState"), "inactive");
     assert.equal(await show(n1, "UnitFileState"), "disabled");
     const modes = await n1.run("stat -c '%a %U %G' /etc/flotilla/*.conf");
@@ -155,7 +157,7 @@ test("docs/linux.md works as typed, under systemd", { skip }, async (context) =>
     await own.run("sudo install -d -o flotilla /mnt/disk/backups");
     await own.run("sudo systemctl start flotilla");
     assert.match(await show(own, "StatusText"), /^serving at http:\/\/127\.0\.0\.1:8080/);
-    assert.equal(await own.run(page.block("Try one node")), "hello");
+    assert.equal(await own.run("flotilla put greeting hello; flotilla get greeting"), "hello");
     const pid = await show(own, "MainPID");
     assert.match(await own.run(`sudo cat /proc/${pid}/maps`), /libjemalloc/);
     assert.match(await own.run(`cat /proc/${pid}/status`), /NoNewPrivs:\s1\nSeccomp:\s2/);
@@ -178,22 +180,22 @@ test("docs/linux.md works as typed, under systemd", { skip }, async (context) =>
       await own.run("stat -c '%n %G' /etc/flotilla/*"),
       "/etc/flotilla/tls.key flotilla",
     );
-    await own.run(page.block("Install"));
+    await own.run(install);
     assert.equal(await show(own, "UnitFileState"), "disabled");
     assert.equal(await own.run("sudo systemctl start flotilla; flotilla get greeting"), "hello");
     await own.run("sudo systemctl stop flotilla; sudo rm -r /var/lib/flotilla");
   });
 
   await step("the first of three nodes says which it waits for", async () => {
-    await own.run(cluster(0));
+    await own.run(page.block("3. Create the secrets"));
     for (const node of [n1, n2, n3]) {
       const copy = ["-a", join(own.home, "certs", node.name), node.home];
       await runWell("cp", copy, { timeoutMs: limits.stepMs });
-      await node.run(cluster(1) + cluster(2));
+      await node.run(configure + page.block("5. Turn on backups"));
     }
-    assert.match(await n1.run(cluster(3)), /Status: "waiting for n2, n3/);
-    await Promise.all([n2, n3].map((node) => node.run(cluster(3))));
-    await own.run(cluster(4));
+    assert.match(await n1.run(start), /Status: "waiting for n2, n3/);
+    await Promise.all([n2, n3].map((node) => node.run(start)));
+    await own.run(page.block("7. Create your administrator"));
     await until(n1, "systemctl status flotilla", /Status: "serving at https:/);
   });
 
@@ -252,7 +254,9 @@ test("docs/linux.md works as typed, under systemd", { skip }, async (context) =>
 
   await underLoad("a node fills an empty disk", async () => {
     await n3.run("sudo systemctl stop flotilla; sudo rm -r /mnt/disk/flotilla");
-    await n3.run(`${page.block("A new disk", 1)}sudo systemctl start flotilla`);
+    // This command is a step of docs/nodes.md.
+    await n3.run("sudo install -d -m 700 -o flotilla -g flotilla /mnt/disk/flotilla");
+    await n3.run("sudo systemctl start flotilla");
   });
 
   await underLoad("an upgrade restarts the running units, and keeps the settings", async () => {
@@ -297,9 +301,9 @@ test("docs/linux.md works as typed, under systemd", { skip }, async (context) =>
 
   await step("the follower keeps a standby through an upgrade, until its promotion", async () => {
     const stoppedAt = Date.now();
-    const alone = cluster(1).replace(/n1=n1.*/, "own=own:7080");
+    const alone = configure.replace(/n1=n1.*/, "own=own:7080");
     await own.run("flotilla certs --out certs --nodes own; cp -r certs/own .");
-    await own.run(`cp certs/{administrator,backup.key} own\n${alone}${cluster(3)}`);
+    await own.run(`cp certs/{administrator,backup.key} own\n${alone}${start}`);
     await own.run(`cp certs/administrator follower.token\n${page.block("A standby")}`);
     hand(own, newPackage);
     assert.match(await own.run(page.block("Upgrade", 1)), /Starting flotilla-follower/);
@@ -312,9 +316,8 @@ test("docs/linux.md works as typed, under systemd", { skip }, async (context) =>
     });
     const standby = "--endpoints own:8080 --context production";
     const variables = "export $(sudo grep -E '^(AWS|FLOTILLA_BACKUP)' /etc/flotilla/follower.conf)";
-    await own.run(
-      `${variables}; flotilla promote --key-file certs/backup.key --keep-tokens ${standby}`,
-    );
+    const promote = "flotilla promote --key-file certs/backup.key --keep-tokens";
+    await own.run(`${variables}; ${promote} --token @certs/administrator ${standby}`);
     await assertKept(standby);
     await until(own, "systemctl show -p ActiveState flotilla-follower", /=(inactive|failed)/);
   });

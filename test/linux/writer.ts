@@ -8,7 +8,7 @@ import { limits } from "../support/limits.ts";
 await using client = new Flotilla({
   endpoints: ["n1", "n2", "n3"].map((name) => `https://${name}:8080`),
   tls: { ca: readFileSync("certs/ca.crt", "utf8") },
-  token: readFileSync("certs/administrator", "utf8").trim(),
+  token: readFileSync("ann.token", "utf8").trim(),
   timeout: limits.settleMs,
 });
 process.stdin.resume();
