@@ -280,7 +280,8 @@ describe("a cluster in containers", { skip: reason ?? false }, () => {
       urls: own.ids.map((id) => own.url(id)),
       parcelMs: 1000,
       // The image is built already, with the network of the host.
-      compose: (words) => own.compose(words.map((word) => word.replace("--build", "--no-build"))),
+      carryOut: ({ compose }) =>
+        own.compose(compose.map((word) => word.replace("--build", "--no-build"))),
     });
     assert.equal(await own.compose(["ps", "--all", "--quiet"]), "");
   });

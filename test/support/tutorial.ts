@@ -6,17 +6,24 @@ import type { TestContext } from "node:test";
 import { contextsIn, launcher, localPortsAt } from "./command.ts";
 import { eventually } from "./eventually.ts";
 import { limits } from "./limits.ts";
-import { codeOf, type Example, examplesIn, PrintedNumbers, seenOnTerminal } from "./pages.ts";
-import { launch, runWell } from "./run.ts";
+import { codeOf, type Example, examplesIn, PrintedNumbers, read, seenOnTerminal } from "./pages.ts";
+import { launch } from "./run.ts";
 import { temporaryDirectory } from "./temporary.ts";
+
+/** A step that starts, kills or deletes nodes, in both forms that the page has. */
+export interface NodeStep {
+  /** The command of an `sh` block. */
+  readonly local: string;
+  /** The words after `docker compose` in the note below that block. */
+  readonly compose: readonly string[];
+}
 
 /** The nodes n1 to n3, on which the tutorial runs. */
 export interface TutorialCluster {
   readonly urls: readonly string[];
   /** The time that the shop takes for an order. */
   readonly parcelMs: number;
-  /** Carries out the words after `docker compose`. */
-  compose(words: readonly string[]): Promise<unknown>;
+  carryOut(step: NodeStep): Promise<unknown>;
 }
 
 /** A command that runs in a terminal of its own. */
@@ -54,15 +61,13 @@ class Reader {
     await writeFile(join(this.#cwd, "shop.mjs"), this.#here(paced));
   }
 
-  /** Runs a line of an `sh` block, for which the page shows no output. */
-  async run(line: string): Promise<void> {
-    const [, words] = /^docker compose (.*)/.exec(line) ?? [];
-    if (words === undefined) {
-      await runWell("bash", ["-c", line], this.#options());
-      return;
-    }
-    await this.#cluster.compose(words.replace(/n1$/, this.#leader).split(" "));
-    if (words.startsWith("kill")) {
+  /** Carries out an `sh` block or its note for Docker. The page shows no output for them. */
+  async run(local: string, compose: string): Promise<void> {
+    await this.#cluster.carryOut({
+      local: local.replace(/n1$/, this.#leader),
+      compose: compose.replace(/n1$/, this.#leader).split(" "),
+    });
+    if (local.includes(" kill ")) {
       await this.#checkSales();
     }
   }
@@ -131,6 +136,7 @@ export async function followTutorial(context: TestContext, cluster: TutorialClus
   const folder = await temporaryDirectory(context);
   await symlink(join(import.meta.dirname, "../../client"), join(folder, "client"));
   const reader = new Reader(context, cluster, folder);
+  const notes = read("docs/tutorial.md").match(/(?<=^With Docker, run `docker compose )[^`]+/gm);
   for (const { language, text } of codeOf("docs/tutorial.md")) {
     if (language === "js") {
       await reader.save(text);
@@ -139,9 +145,7 @@ export async function followTutorial(context: TestContext, cluster: TutorialClus
         await reader.type(example);
       }
     } else {
-      for (const line of text.trim().split("\n")) {
-        await reader.run(line);
-      }
+      await reader.run(text.trim(), notes?.shift() ?? assert.fail(`no note for Docker: ${text}`));
     }
   }
   assert.ok(reader.hasSurvivedKill, "the tutorial kills no node");
