@@ -23,7 +23,7 @@ const docs: RouteDocs = {
   summary: "Read the whole cluster as it is at one moment",
   tags: ["cluster"],
   description:
-    "Streams the records that `flotilla backup` stores: keys, TTL groups, kept answers, users and roles. Writes pause briefly at the start. If the backup fails later, the last record has the reason, and the connection is closed before the end of the answer. See docs/backup-format.md.",
+    "Streams the records that `flotilla backup` stores: keys, TTL groups, kept answers, users and roles. Writes pause briefly at the start. If the backup fails later, the last record has the reason, and the connection is closed before the end of the answer. See storage/backup/format.md.",
   responses: {
     ...commonProblems,
     200: {

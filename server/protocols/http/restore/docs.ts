@@ -170,7 +170,7 @@ const uploadHeader = {
     "`new`, with a record `upload`: the node chooses the id. Then a late copy of the request cannot open an expired upload again.",
 };
 const outline =
-  "The body has the records `begin`, `access`, `role`, `user`, `namespace` and `end` of the backup; see docs/backup-format.md.";
+  "The body has the records `begin`, `access`, `role`, `user`, `namespace` and `end` of the backup; see storage/backup/format.md.";
 const records =
   "The TTL group of each key must precede the key in the same body. A large value takes one request for its `upload`, which counts as a written key if the chunks are needed, then any number for its chunks, then one for its key. The request can be repeated.";
 
@@ -181,7 +181,7 @@ export function namespaceDocs(forms: ReturnType<typeof restoreForms>): RouteDocs
     id: "loadNamespace",
     summary: "Fill a new or empty namespace with leases and keys that keep their revisions",
     description:
-      "`flotilla restore` and `flotilla import` make these requests. Each body begins with the record `namespace`; see docs/backup-format.md. `check` changes nothing. `begin` creates the namespace, with the settings of the record unless its quota is 0, and closes it to clients. An existing namespace keeps its settings, except in the restore of a whole cluster. With `attempt`, `begin` deletes the records of an unfinished load, whose requests are then refused. Repeat it until its answer has `shard`. `load` stores the leases and keys that follow. If the quota in the record is 0, they must fit into that of the namespace. `end` checks the number of keys, and opens the namespace at the revision of the record, or above those of its keys. Unless the quota is 0, it also passes the cluster's last restore and recovery. The restore of a whole cluster gives its `run`, and makes no `end`. Each request can be repeated.",
+      "`flotilla restore` and `flotilla import` make these requests. Each body begins with the record `namespace`; see storage/backup/format.md. `check` changes nothing. `begin` creates the namespace, with the settings of the record unless its quota is 0, and closes it to clients. An existing namespace keeps its settings, except in the restore of a whole cluster. With `attempt`, `begin` deletes the records of an unfinished load, whose requests are then refused. Repeat it until its answer has `shard`. `load` stores the leases and keys that follow. If the quota in the record is 0, they must fit into that of the namespace. `end` checks the number of keys, and opens the namespace at the revision of the record, or above those of its keys. Unless the quota is 0, it also passes the cluster's last restore and recovery. The restore of a whole cluster gives its `run`, and makes no `end`. Each request can be repeated.",
     query: forms.namespace,
     example: { step: "check" },
     body: "",

@@ -53,7 +53,7 @@ function keyedPosts(app: FastifyInstance, kit: RouteKit, needsKey?: typeof lacks
   };
 }
 
-/** Adds the routes that restore a backup. Their bodies are records; see docs/backup-format.md. */
+/** Adds the routes of a restore. Their bodies are records; see storage/backup/format.md. */
 export const restoreRoutes: Routes = (app, kit) => {
   const { restores } = kit.service;
   const forms = restoreForms(kit.config);
