@@ -37,8 +37,8 @@ const periodsSchema = Type.Object(
       Type.Object({
         cluster_id: Type.String(),
         history: Type.Later(Type.String("Names its cluster and branch in `--cluster`.")),
-        from: Type.Time(),
-        until: Type.Time(),
+        from: Type.Time("The start of the period."),
+        until: Type.Time("The end of the period."),
         target: Type.String("The folder of its segments."),
       }),
       "The times in which any moment can be restored, oldest first.",

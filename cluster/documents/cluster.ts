@@ -46,7 +46,7 @@ export const nodeSchema = Type.Object({
 });
 
 const replicaSchema = Type.Object({
-  role: Type.String(),
+  role: Type.String("Its role in Raft, such as leader."),
   term: Type.Counter("Raft term."),
   commit_index: Type.Counter("Last committed entry."),
   applied_index: Type.Counter("Last applied entry."),
@@ -123,12 +123,18 @@ export const tokensSchema = Type.Object({
   epoch: epochSchema,
   routing: Type.Array(
     Type.Object({
-      prefix: Type.String(),
-      segments: Type.Nullable(Type.Integer()),
-      shard: Type.Nullable(Type.Integer()),
+      prefix: Type.String("Never sent."),
+      segments: Type.Nullable(Type.Integer(), "Never sent."),
+      shard: Type.Nullable(Type.Integer(), "Never sent."),
+    }),
+    "Always empty.",
+  ),
+  shards: Type.Array(
+    Type.Object({
+      shard: Type.Integer(),
+      tokens: Type.Array(Type.Integer(), "Its positions on the ring."),
     }),
   ),
-  shards: Type.Array(Type.Object({ shard: Type.Integer(), tokens: Type.Array(Type.Integer()) })),
 });
 
 /** The answer to GET /v1/cluster/sizes. */

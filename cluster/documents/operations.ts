@@ -1,8 +1,6 @@
 /** The documents of reconfigurations, health and compactions. */
 import { Type } from "./schema.ts";
 
-const nullable = Type.Nullable(Type.String());
-const nodeIds = Type.Array(Type.String());
 const moveState = Type.String("planned, moving, done or dropped.");
 const share = Type.Number("A part of the ring, from 0 to 1.");
 const ends = { from_shard: Type.Integer(), to_shard: Type.Integer() };
@@ -41,7 +39,7 @@ export const reconfigurationSchema = Type.Object({
   kind: Type.String(
     "One of drain, remove, replace, balance, repair, add_shards, remove_shard, resize.",
   ),
-  node_id: nullable,
+  node_id: Type.Nullable(Type.String(), "The node that the job is about."),
   state: Type.String("running, cancelling, done or cancelled."),
   waiting: Type.Nullable(
     Type.String(),
@@ -50,10 +48,10 @@ export const reconfigurationSchema = Type.Object({
   moves: Type.Array(
     Type.Object({
       shard: Type.Integer(),
-      from: nodeIds,
-      to: nodeIds,
+      from: Type.Array(Type.String(), "The nodes that lose a replica."),
+      to: Type.Array(Type.String(), "The nodes that get a replica."),
       state: moveState,
-      waiting: nullable,
+      waiting: Type.Nullable(Type.String(), "Why the move makes no progress."),
     }),
   ),
   ...Type.Partial(ringSchema).properties,

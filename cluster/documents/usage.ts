@@ -4,7 +4,7 @@ import { Type } from "./schema.ts";
 const counts = (description: string) =>
   Type.Object(
     {
-      operations: Type.Number(),
+      operations: Type.Number("Operations of the user."),
       in_bytes: Type.Number("Bodies of requests."),
       out_bytes: Type.Number("Bodies of answers."),
       limited: Type.Number("Requests that were refused or delayed by the user's limit."),

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
-import { readFileSync } from "node:fs";
 import { after, before, describe, test } from "node:test";
 import { currentNamesOnly } from "../../client/connection/http/wire.ts";
+import { meanings } from "../../server/protocols/http/node/openapi-meanings.ts";
 import { limits } from "../support/limits.ts";
 import { readEvents } from "../support/sse.ts";
 import { startServer, type TestServer } from "./support.ts";
@@ -9,6 +9,7 @@ import { startServer, type TestServer } from "./support.ts";
 /** A JSON Schema, as far as the description of the API uses it. */
 interface Schema {
   readonly type?: string;
+  readonly description?: string;
   readonly pattern?: string;
   readonly enum?: readonly unknown[];
   readonly anyOf?: readonly Schema[];
@@ -20,60 +21,42 @@ interface Schema {
 
 interface Content {
   readonly content?: Readonly<Record<string, { readonly schema: Schema }>>;
-  readonly headers?: Readonly<Record<string, unknown>>;
+  readonly headers?: Readonly<Record<string, { readonly description?: string }>>;
 }
 
 interface Operation {
-  readonly parameters?: readonly { name: string; in: string; schema: Schema }[];
+  readonly parameters?: readonly {
+    name: string;
+    in: string;
+    description?: string;
+    schema: Schema;
+  }[];
   readonly requestBody?: Content;
   readonly responses: Readonly<Record<string, Content>>;
 }
 
-type Direction = "request" | "answer";
-
-/** One item of the lists of names in the two files fields.md. */
-interface Row {
-  readonly request: readonly string[];
-  readonly answer: readonly string[];
-  readonly header: string;
+/** A member or a query parameter, at one place in the API reference. */
+interface Field {
+  readonly where: string;
+  readonly name: string;
+  readonly isInAnswer: boolean;
+  readonly schema: Schema;
 }
 
-/** Standard headers, which are not in the table. */
-const standardHeaders = new Set([
-  ...["etag", "link", "content-security-policy"],
-  ...["range", "if-range", "accept-ranges", "content-range"],
-  ...["content-digest", "repr-digest", "want-repr-digest", "content-md5", "digest"],
-]);
-
-function readTable(): ReadonlyMap<string, Row> {
-  const page = ["docs", "server/protocols/http"]
-    .map((folder) => readFileSync(new URL(`../../${folder}/fields.md`, import.meta.url), "utf8"))
-    .join("\n");
-  const rows = new Map<string, Row>();
-  // An item reads: - `name` (request: text or boolean; answer: text; header: `Name`): meaning
-  const items = page.replaceAll("\n  ", " ").matchAll(/^- `([a-z0-9_]+|ID)` \(([^)]+)\): /gm);
-  for (const [, name = "", uses = ""] of items) {
-    assert.ok(!rows.has(name), `${name} is listed twice`);
-    const use = (place: string) => new RegExp(`${place}[a-z ]*: \`?([^;\`]+)`).exec(uses)?.[1];
-    const types = (direction: Direction) => use(direction)?.split(" or ") ?? [];
-    rows.set(name, {
-      request: types("request"),
-      answer: types("answer"),
-      header: use("header") ?? "",
-    });
-  }
-  return rows;
+interface Header {
+  readonly where: string;
+  readonly name: string;
+  readonly description: string | undefined;
 }
 
-/** Returns the types of a schema in the words of the table. */
+/** Returns the types of a schema, and tells counters from other texts. */
 function typesOf(schema: Schema): readonly string[] {
   const choices = schema.anyOf ?? schema.oneOf;
   if (choices !== undefined) {
     return choices.flatMap(typesOf);
   }
   if (schema.type === "string" || typeof schema.enum?.[0] === "string") {
-    const isDuration = schema.pattern?.includes("ms|s|m|h|d") === true;
-    return [isDuration ? "duration" : schema.pattern === "^[0-9]+$" ? "counter" : "text"];
+    return [schema.pattern === "^[0-9]+$" ? "counter" : "text"];
   }
   const { type = schema.$ref === undefined ? "any" : "object" } = schema;
   const isNull = schema.enum?.length === 1 && schema.enum[0] === null;
@@ -81,9 +64,9 @@ function typesOf(schema: Schema): readonly string[] {
 }
 
 /** Calls `see` for each member in a schema, at every depth. */
-function walkSchema(schema: Schema, see: (name: string, types: readonly string[]) => void): void {
+function walkSchema(schema: Schema, see: (name: string, member: Schema) => void): void {
   for (const [name, member] of Object.entries(schema.properties ?? {})) {
-    see(name, typesOf(member));
+    see(name, member);
     walkSchema(member, see);
   }
   const inner = schema.items === undefined ? [] : [schema.items];
@@ -125,7 +108,7 @@ function isOfType(value: unknown, type: string): boolean {
   }
 }
 
-/** Leaves deprecated names out of a document. The table has only the current ones. */
+/** Leaves deprecated names out of a document. */
 function withoutDeprecated(_name: string, value: unknown): unknown {
   if (Array.isArray(value)) {
     return value.filter((each) => each !== undefined);
@@ -133,100 +116,109 @@ function withoutDeprecated(_name: string, value: unknown): unknown {
   return typeof value === "object" && value !== null && "deprecated" in value ? undefined : value;
 }
 
-describe("names, types and units", () => {
-  const rows = readTable();
+describe("the names, types and units in the API reference", () => {
   let server: TestServer;
-  let named: readonly (readonly [name: string, schema: Schema])[];
-  let operations: readonly (readonly [where: string, operation: Operation])[];
+  let components: Readonly<Record<string, Schema>>;
+  const fields: Field[] = [];
+  const headers: Header[] = [];
+
+  function addMembers(where: string, isInAnswer: boolean, document: Schema): void {
+    walkSchema(document, (name, schema) => fields.push({ where, name, isInAnswer, schema }));
+  }
+
+  function addOperation(where: string, operation: Operation): void {
+    for (const { name, description, schema, in: place } of operation.parameters ?? []) {
+      if (place === "query") {
+        // A list is a parameter that can be repeated, so the type of one value counts.
+        const described = { ...(schema.items ?? schema), description: description ?? "" };
+        fields.push({ where, name, isInAnswer: false, schema: described });
+      } else if (place === "header") {
+        headers.push({ where, name, description });
+      }
+    }
+    for (const { schema } of Object.values(operation.requestBody?.content ?? {})) {
+      addMembers(where, false, schema);
+    }
+    for (const response of Object.values(operation.responses)) {
+      for (const { schema } of Object.values(response.content ?? {})) {
+        addMembers(where, true, schema);
+      }
+      for (const [name, { description }] of Object.entries(response.headers ?? {})) {
+        headers.push({ where, name, description });
+      }
+    }
+  }
+
   before(async () => {
     server = await startServer();
-    const { paths, components } = JSON.parse(
+    const reference = JSON.parse(
       (await server.request({ url: "/openapi.json" })).payload,
       withoutDeprecated,
     ) as {
       paths: Readonly<Record<string, Readonly<Record<string, Operation>>>>;
       components: { schemas: Readonly<Record<string, Schema>> };
     };
-    named = Object.entries(components.schemas);
-    operations = Object.entries(paths).flatMap(([path, methods]) =>
-      Object.entries(methods).map(
-        ([method, operation]) => [`${method} ${path}`, operation] as const,
-      ),
-    );
+    components = reference.components.schemas;
+    for (const [name, schema] of Object.entries(components)) {
+      addMembers(name, true, schema);
+    }
+    for (const [path, methods] of Object.entries(reference.paths)) {
+      for (const [method, operation] of Object.entries(methods)) {
+        addOperation(`${method} ${path}`, operation);
+      }
+    }
   });
   after(() => server.close());
 
-  test("the table follows its own rule", () => {
-    for (const [name, { request, answer, header }] of rows) {
-      if (header.startsWith("Flotilla-")) {
-        assert.equal(header.slice(9).toLowerCase().replaceAll("-", "_"), name);
-      }
-      const isMeasured = /_(ms|bytes)$/.test(name);
-      for (const type of [...request, ...answer]) {
-        assert.ok(!isMeasured || ["integer", "number", "object"].includes(type), name);
+  test("every field has a type and a meaning", () => {
+    for (const { where, name, schema } of fields) {
+      const types = typesOf(schema);
+      assert.ok(types.length > 0 && !types.includes("any"), `${where}: ${name} has no type`);
+      const component = components[schema.$ref?.split("/").at(-1) ?? ""];
+      assert.ok((component ?? schema).description, `${where}: ${name} has no description`);
+    }
+    for (const { where, name, description } of headers) {
+      assert.ok(description, `${where}: the header ${name} has no description`);
+    }
+  });
+
+  test("names are in snake case, and those with a unit are numbers", () => {
+    for (const { where, name, schema } of fields) {
+      // Terraform chooses the spelling of `ID`.
+      assert.match(name, /^([a-z0-9_]+|ID)$/, where);
+      if (/_(ms|bytes)$/.test(name)) {
+        for (const type of typesOf(schema)) {
+          assert.ok(["integer", "number", "object"].includes(type), `${where}: ${name} is ${type}`);
+        }
       }
     }
   });
 
-  /**
-   * Each name, together with the place where it was seen: `request`, `answer` or `header`. For
-   * example `answer revision`.
-   */
-  const used = new Set<string>();
-  const nameOfHeader = new Map([...rows].map(([name, row]) => [row.header.toLowerCase(), name]));
+  test("every shared meaning is in use", () => {
+    const unused = Object.entries(meanings).filter(
+      ([name, meaning]) =>
+        !fields.some((field) => field.name === name && field.schema.description === meaning),
+    );
+    assert.deepEqual(unused, []);
+  });
 
   function seeHeader(where: string, header: string): void {
-    const name = nameOfHeader.get(header.toLowerCase());
-    const isStandard = standardHeaders.has(header.toLowerCase());
-    assert.ok(name !== undefined || isStandard, `${where}: the header ${header} has no row`);
-    used.add(`header ${name}`);
+    const isDescribed = headers.some(({ name }) => name.toLowerCase() === header);
+    assert.ok(isDescribed, `${where}: the header ${header} is not in the reference`);
   }
-
-  const see = (where: string, direction: Direction) => (name: string, types: readonly string[]) => {
-    const allowed = rows.get(name)?.[direction] ?? [];
-    assert.ok(types.length > 0, `${where}: ${name} has no type`);
-    for (const type of types) {
-      assert.ok(allowed.includes(type), `${where}: ${name} is ${type} in the ${direction}`);
-      used.add(`${direction} ${name}`);
-    }
-  };
 
   function seeDocument(where: string, document: unknown): void {
     walkDocument(document, (name, value) => {
-      const types = rows.get(name)?.answer ?? [];
-      assert.ok(types.length > 0, `${where}: ${name} has no row`);
+      const types = fields
+        .filter((field) => field.isInAnswer && field.name === name)
+        .flatMap(({ schema }) => typesOf(schema));
+      assert.ok(types.length > 0, `${where}: ${name} is not in the reference`);
       const fits = value === null || types.some((type) => isOfType(value, type));
       assert.ok(fits, `${where}: ${name} is ${JSON.stringify(value)}, not ${types.join(" or ")}`);
-      used.add(`answer ${name}`);
     });
   }
 
-  test("the descriptions of all routes follow the table", () => {
-    for (const [name, schema] of named) {
-      walkSchema(schema, see(name, "answer"));
-    }
-    for (const [where, operation] of operations) {
-      const seeAll = (direction: Direction, { content = {} }: Content): void =>
-        Object.values(content).forEach(({ schema }) => walkSchema(schema, see(where, direction)));
-      for (const parameter of operation.parameters ?? []) {
-        if (parameter.in === "query") {
-          // A list is a parameter that can be repeated. The type in the table is the type of one
-          // value.
-          const { items, ...schema } = parameter.schema;
-          see(where, "request")(parameter.name, typesOf(items ?? schema));
-        } else if (parameter.in === "header") {
-          seeHeader(where, parameter.name);
-        }
-      }
-      seeAll("request", operation.requestBody ?? {});
-      for (const response of Object.values(operation.responses)) {
-        seeAll("answer", response);
-        Object.keys(response.headers ?? {}).forEach((header) => seeHeader(where, header));
-      }
-    }
-  });
-
-  test("real answers follow the table", async () => {
+  test("real answers follow the reference", async () => {
     const requests = [
       ["PUT", "/v1/kv/a?ttl=30s&previous=1", "x"],
       ["PUT", "/v1/kv/a?ttl=30s&previous=1", "x"],
@@ -278,7 +270,7 @@ describe("names, types and units", () => {
       ["GET", "/v1/debug/slow"],
       ["GET", "/v1/debug/hot-keys"],
     ] as const;
-    for (const [method, url, body, headers] of requests) {
+    for (const [method, url, body, given] of requests) {
       const isJson = typeof body === "object";
       const answer = await server.request({
         method,
@@ -286,7 +278,7 @@ describe("names, types and units", () => {
         headers: {
           ...(isJson ? { "content-type": "application/json" } : {}),
           ...currentNamesOnly,
-          ...headers,
+          ...given,
         },
         payload: isJson ? JSON.stringify(body) : (body ?? ""),
       });
@@ -301,7 +293,7 @@ describe("names, types and units", () => {
     }
   });
 
-  test("the events of a watch follow the table", async () => {
+  test("the events of a watch follow the reference", async () => {
     const { url } = await server.listen();
     const write = (method: "PUT" | "DELETE") => server.request({ method, url: "/v1/kv/w" });
     await write("PUT");
@@ -320,7 +312,7 @@ describe("names, types and units", () => {
     }
   });
 
-  test("the last line of a failed stream follows the table", async () => {
+  test("the last line of a failed stream follows the reference", async () => {
     // With pages of one key, a shard is scanned again after its first key. So a scan can fail after
     // the server has already sent some lines.
     const small = await startServer({ pageItemsDefault: 1, pageItemsMax: 1 });
@@ -329,9 +321,9 @@ describe("names, types and units", () => {
       key: `{e}${at}`,
       value: "",
     }));
-    const headers = { "content-type": "application/json", accept: "application/x-ndjson" };
+    const given = { "content-type": "application/json", accept: "application/x-ndjson" };
     const payload = JSON.stringify({ operations });
-    await small.request({ method: "POST", url: "/v1/batch", headers, payload });
+    await small.request({ method: "POST", url: "/v1/batch", headers: given, payload });
     let scans = 0;
     small.service.intercept = () => {
       scans += 1;
@@ -339,23 +331,16 @@ describe("names, types and units", () => {
         throw new Error("lost");
       }
     };
-    const lines = (await small.request({ url: "/v1/kv", headers })).payload.trimEnd().split("\n");
+    const lines = (await small.request({ url: "/v1/kv", headers: given })).payload
+      .trimEnd()
+      .split("\n");
     assert.ok(lines.length > 1);
+    const { error, ...rest } = JSON.parse(lines.pop() ?? "") as { error: unknown };
+    assert.deepEqual(rest, {});
+    assert.ok(error);
+    seeDocument("the error", error);
     lines.forEach((line) => seeDocument("a line", JSON.parse(line)));
     await small.close();
-  });
-
-  test("the table has no name that no route has", () => {
-    const documented = [...rows].flatMap(([name, row]) => [
-      ...(row.request.length > 0 ? [`request ${name}`] : []),
-      ...(row.answer.length > 0 ? [`answer ${name}`] : []),
-      ...(row.header === "" ? [] : [`header ${name}`]),
-    ]);
-    const headersOfBodies = new Set(["header content_type"]);
-    assert.deepEqual(
-      documented.filter((each) => !used.has(each) && !headersOfBodies.has(each)),
-      [],
-    );
   });
 });
 

@@ -236,5 +236,5 @@ export const liveRecordSchema = Type.Object(
     ),
     job_state: jobStateSchema("Only in lists: set if the key has a delay or failed attempts."),
   },
-  { title: "Item" },
+  { title: "Item", description: "A key with its value and its properties." },
 );

@@ -210,6 +210,8 @@ export function callOf(request: CallRequest, timeoutMs: number | null): Call {
   return exchange;
 }
 
+const anyObject = Type.Object({}, { additionalProperties: true });
+
 /** Schema of an error. */
 export const problemSchema = Type.Object(
   {
@@ -219,7 +221,10 @@ export const problemSchema = Type.Object(
     detail: Type.String(),
     code: Type.String("Stable; see docs/errors.md."),
     retryable: Type.Boolean(),
-    applied: Type.Union([Type.Literal("no"), Type.Literal("yes"), Type.Literal("unknown")]),
+    applied: Type.Union(
+      [Type.Literal("no"), Type.Literal("yes"), Type.Literal("unknown")],
+      "Whether the request was carried out.",
+    ),
     request_id: Type.Optional(Type.String()),
     shard: Type.Optional(Type.Integer()),
     leader: Type.Optional(Type.String()),
@@ -241,6 +246,11 @@ export const problemSchema = Type.Object(
     parameter: Type.Optional(Type.String("The query parameter that is wrong.")),
     allowed: Type.Optional(Type.Array(Type.String(), "The parameters that the route takes.")),
     shards: Type.Optional(Type.Array(Type.Integer(), "The shards of the request's keys.")),
+    current: Type.Optional(
+      Type.Nullable(anyObject, "The key whose condition failed, as a `Record` without its value."),
+    ),
+    holder: Type.Optional(Type.Nullable(anyObject, "The holder of the lock, as a `LockParty`.")),
+    position: Type.Optional(Type.Integer("The client's place in the queue of the lock.")),
   },
   {
     title: "Problem",

@@ -181,7 +181,7 @@ function scanDocs(read: ReturnType<typeof getForm>, range: ReturnType<typeof sca
     id: "listKeys",
     summary: "List or count keys in byte order, page by page",
     description:
-      "With Accept: application/x-ndjson a stream of all of them, one per line; an error in the middle is the last line. With key64: reads that key, as GET /v1/kv/{key} does.",
+      "With Accept: application/x-ndjson a stream of all of them, one per line; an error in the middle is the last line, with a `Problem` in `error`. With key64: reads that key, as GET /v1/kv/{key} does.",
     tags: ["ranges"],
     query: queryForm({ ...range.parameters, key64: read.parameters.key64 }),
     example: { prefix: "gree" },

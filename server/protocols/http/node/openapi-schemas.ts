@@ -1,3 +1,5 @@
+import { meanings } from "./openapi-meanings.ts";
+
 /** An object of an OpenAPI document. */
 export type OpenApiObject = Readonly<Record<string, unknown>>;
 
@@ -38,7 +40,10 @@ export class OpenApiSchemas {
           break;
         case "properties":
           converted[keyword] = Object.fromEntries(
-            Object.entries(value ?? {}).map(([name, each]) => [name, this.#convertAny(each)]),
+            Object.entries(value ?? {}).map(([name, each]) => [
+              name,
+              this.#convertMember(name, each),
+            ]),
           );
           break;
         case "items":
@@ -57,6 +62,13 @@ export class OpenApiSchemas {
       }
     }
     return converted;
+  }
+
+  /** OpenAPI 3.0 ignores a description beside a reference, so that one gets none. */
+  #convertMember(name: string, schema: unknown): OpenApiObject {
+    const member = this.#convertAny(schema);
+    const description = meanings[name];
+    return description === undefined || "$ref" in member ? member : { description, ...member };
   }
 
   /** OpenAPI 3.0 has no type `null`. A type that allows null is marked as `nullable`. */

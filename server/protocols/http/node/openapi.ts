@@ -33,6 +33,9 @@ const describedMethods = new Set(["GET", "HEAD", "PUT", "POST", "DELETE", "PATCH
 
 const introduction = `Any node answers for any key. Values are bytes of any content type.
 
+Counters such as revisions have 64 bits, and are sent as decimal text. Names that end in \`_bytes\` are sizes in bytes, and
+those that end in \`_ms\` are milliseconds. A member without a value is \`null\` or left out.
+
 Errors are \`application/problem+json\` (RFC 9457) with a stable \`code\`. 503 means that nothing was changed. 504 means that
 the outcome is unknown.
 

@@ -199,7 +199,10 @@ function showDocs({ show }: Forms): RouteDocs {
   const count = Type.Optional(Type.Integer());
   const job = Type.Object({
     ...jobMembers,
-    state: Type.String({ enum: ["waiting", "delayed", "taken"] }),
+    state: Type.String({
+      enum: ["waiting", "delayed", "taken"],
+      description: "A waiting job is free to take.",
+    }),
     last_error: Type.Optional(Type.String()),
   });
   return {
@@ -215,7 +218,9 @@ function showDocs({ show }: Forms): RouteDocs {
       200: json(
         "The numbers, or `items` with `jobs=true`.",
         Type.Object({
-          ...{ waiting: count, delayed: count, taken: count },
+          waiting: Type.Integer("The number of jobs on this page that are free to take."),
+          delayed: count,
+          taken: count,
           items: Type.Optional(Type.Array(job)),
           more: Type.Boolean(),
           next_cursor: Type.Optional(Type.String()),

@@ -201,7 +201,7 @@ export function namespaceDocs(forms: ReturnType<typeof restoreForms>): RouteDocs
 const standby = Type.Object({
   target: Type.String(),
   chain: Type.String(),
-  applied: Type.Integer(),
+  applied: Type.Integer("The last segment that the standby has completely."),
   applying: Type.Integer(),
   revision: Type.Counter("That of the source in the state `applied`, or 0."),
   stamp: Type.Optional(Type.String("That of the segment `applying`.")),

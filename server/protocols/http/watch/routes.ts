@@ -229,7 +229,7 @@ function watchDocs(form: ReturnType<typeof watchForm>): RouteDocs {
     summary: "Watch changes as server-sent events",
     example: { prefix: "gree", initial: true, timeout: "1s" },
     description:
-      "Events: `put`, `delete`, `expire` with the change as JSON; `synced` when the initial state is complete; `progress` when only positions moved; `reset` when history is gone, followed by the current state as puts and `synced`; `error` before the stream ends, for example because this node gets no changes of a shard. Each id resumes, on any node.",
+      "Events: `put`, `delete`, `expire` with the change as JSON, which has `kind` (the name of the event), the members of an `Item` (after a deletion only the key and `revision`), and where they apply `previous` and `transaction_id`; `synced` when the initial state is complete; `progress` when only positions moved; `reset` when history is gone, followed by the current state as puts and `synced`; `error` before the stream ends, for example because this node gets no changes of a shard. Each id resumes, on any node.",
     tags: ["watch"],
     query: form,
     headers: {
