@@ -25,7 +25,7 @@ const partsPerSlice = 128;
 const docs: RouteDocs = {
   id: "runCombined",
   summary: "Send several requests for single keys together",
-  description: `For client libraries. The body has up to ${partsMax} parts and ${combinedBytesMax} bytes. A part is a line of JSON with \`method\`, \`path\`, and optionally \`headers\` and \`body_bytes\`; a body follows with a line feed after it. Each part is a request to /v1/kv for one key, or a DELETE of a job in /v1/queues, with its own result, rights and Idempotency-Key. See docs/clients.md.`,
+  description: `For client libraries. The body has up to ${partsMax} parts and ${combinedBytesMax} bytes. A part is a line of JSON with \`method\`, \`path\`, and optionally \`headers\` and \`body_bytes\`; a body follows with a line feed after it. Each part is a request to /v1/kv for one key, or a DELETE of a job in /v1/queues, with its own result, rights and Idempotency-Key. It may have these headers, in lower case: content-type, if-match, if-none-match, idempotency-key, flotilla-fence and flotilla-session. The token of the whole request counts for all parts. A part cannot have \`wait\` or \`redirect\`, and its line has at most 8 KiB. The GET of a large value gets 413, so send it alone. See docs/clients.md.`,
   tags: ["many"],
   body: '{"method":"GET","path":"/v1/kv/greeting"}\n',
   responses: {
