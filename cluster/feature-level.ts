@@ -168,6 +168,8 @@ export const featureLevels = {
   prepared_rules: 8,
   /** A job without attempts moves to its dead letter, even if its holder has postponed it. */
   postponed_dead_letters: 8,
+  /** A node can record a peer address that the cluster map still has for another node. */
+  reused_addresses: 8,
 } as const satisfies Readonly<Record<string, FeatureLevel>>;
 
 /** Name of a feature in `featureLevels`. */

@@ -14,6 +14,7 @@ import type {
 import {
   isCount,
   mapLimits,
+  repeatedAddress,
   whatIsWrong,
   whatIsWrongBesideTokens,
   whatIsWrongWithMembers,
@@ -44,7 +45,7 @@ export function foundingMap(options: FoundingSettings): MapResult {
     nodes: sortedById(options.nodes).map((node) => ({ ...node, state: "active" })),
     shards: [],
   };
-  const reason = whatIsWrongWithMembers(members);
+  const reason = whatIsWrongWithMembers(members) ?? repeatedAddress(members.nodes);
   if (reason !== null) {
     return refused(reason);
   }

@@ -51,6 +51,7 @@ export function whatIsWrongWithMembers(map: ClusterMap): string | null {
   return (
     wrongHead(map) ??
     wrongNodes(map.nodes) ??
+    wrongAddresses(map) ??
     wrongMachines(map) ??
     wrongLeaderZones(map) ??
     wrongArchivers(map)
@@ -121,13 +122,23 @@ function wrongNodes(nodes: readonly NodeRecord[]): string | null {
   if (!isCount(nodes.length, mapLimits.nodes)) {
     return `a cluster has 1 to ${mapLimits.nodes} nodes, not ${nodes.length}`;
   }
-  const valuesOf = (field: "id" | "instanceId" | "peerAddress") => nodes.map((node) => node[field]);
+  const valuesOf = (field: "id" | "instanceId") => nodes.map((node) => node[field]);
   return (
     wrongOrder("node", valuesOf("id")) ??
     firstOf(nodes, wrongNode) ??
-    repeated("instance id", valuesOf("instanceId")) ??
-    repeated("peer address", valuesOf("peerAddress"))
+    repeated("instance id", valuesOf("instanceId"))
   );
+}
+
+/** Nodes record their addresses one by one. So two that exchange them share one for a moment. */
+function wrongAddresses({ nodes, featureLevel }: ClusterMap): string | null {
+  return hasFeature(featureLevel, "reused_addresses") ? null : repeatedAddress(nodes);
+}
+
+/** Returns a sentence that names a peer address which two nodes have, or null. */
+export function repeatedAddress(nodes: readonly NodeRecord[]): string | null {
+  const addresses = nodes.map((node) => node.peerAddress);
+  return repeated("peer address", addresses);
 }
 
 function wrongNode(node: NodeRecord): string | null {

@@ -192,6 +192,22 @@ test("a further process keeps its id from new nodes, and its machine if it names
   const newcomer = hello(NodeId("new"), { clusterId: null });
   requests.consider({ hello: newcomer, proposal: null, replaces: null, joins: "unnamed" });
   const own = () => ({ ...further, machine: undefined, peerAddress: "moved:1" });
-  new MapUpdater({ meta, map: () => pair, own, clock: () => 0 }).check();
+  new MapUpdater({ meta, map: () => pair, own, leadsMeta: () => false, clock: () => 0 }).check();
   assert.partialDeepStrictEqual(proposed, [{ id: "n2" }, { id: "n1.2", machine: "n1" }]);
+});
+
+test("a leader raises the feature level although the map refuses its new address until then", () => {
+  const [first, second] = founded.nodes;
+  const proposed = [];
+  const status = { featureLevel: newestFeatureLevel };
+  new MapUpdater({
+    meta: { propose: (command) => new Promise(() => proposed.push(command.change.type)) },
+    map: () => founded,
+    own: () => ({ ...first, peerAddress: second.peerAddress }),
+    leadsMeta: () => true,
+    ownLevel: newestFeatureLevel,
+    peers: () => new Map(founded.nodes.map(({ id }) => [id, status])),
+    clock: () => 0,
+  }).check();
+  assert.deepEqual(proposed, ["raiseFeatureLevel"]);
 });

@@ -171,6 +171,19 @@ function broken(part: Partial<ClusterMap>): string {
   return whatIsWrong({ ...found({ shardCount: 2, tokensPerShard: 2 }), ...part }) ?? "nothing";
 }
 
+test("nodes can exchange their peer addresses one by one, but not found a cluster on one", () => {
+  const settings = { ...founding, featureLevel: newestFeatureLevel };
+  const before = mapOf(foundingMap(settings));
+  const [first, second] = before.nodes;
+  const moved = { ...first, peerAddress: second.peerAddress };
+  const halfway = change(before, { type: "putNode", node: moved });
+  const other = { ...second, peerAddress: first.peerAddress };
+  const after = change(halfway, { type: "putNode", node: other });
+  assert.deepEqual(after.nodes.slice(0, 2), [moved, other]);
+  const founded = foundingMap({ ...settings, nodes: [moved, second] });
+  assert.match(reasonOf(founded), /two nodes have the peer address/);
+});
+
 describe("Checking a map finds", () => {
   const { nodes, shards } = found({ shardCount: 2, tokensPerShard: 2 });
   const [first, second, third] = nodes;

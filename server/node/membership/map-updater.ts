@@ -83,7 +83,8 @@ export class MapUpdater {
       const first = leadsMeta() ? foundingMap() : null;
       return first === null ? null : { type: "found", map: first };
     }
-    return this.#ownChange(current) ?? this.#addMetaLearners(current) ?? this.#raiseLevel(current);
+    // The level comes first, because a lower one may refuse this node's address.
+    return this.#raiseLevel(current) ?? this.#ownChange(current) ?? this.#addMetaLearners(current);
   }
 
   /**
