@@ -220,6 +220,16 @@ test("a closed cluster", { timeout: limits.jobMs }, async (context) => {
     }
   });
 
+  await context.test("slows down a client that repeats its watch of etcd at once", async () => {
+    const body = JSON.stringify({ create_request: { key: key.toString("base64") } });
+    const startMs = performance.now();
+    for (let count = 0; count < 3; count++) {
+      const answer = await fetch(`${etcdUrl}/v3/watch`, { method: "POST", body });
+      assert.match(await answer.text(), /closed/);
+    }
+    assert.ok(performance.now() - startMs > 1000);
+  });
+
   await context.test("is ready for operators, but not for clients", async () => {
     const statusOf = async (target: string) => (await fetch(target, { method: "HEAD" })).status;
     const probes = [

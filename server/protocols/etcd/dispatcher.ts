@@ -282,7 +282,10 @@ export class Dispatcher {
     }
     // Renewals are refused like writes.
     if (method.isStream && method.name !== "LeaseKeepAlive" && this.#parts.view.isClosed()) {
-      throw closedCluster;
+      // Patroni repeats a refused watch at once, so the refusal waits for the listener's next look.
+      call.becomeWatcher();
+      rpc.onTick = () => rpc.fail(closedCluster);
+      return;
     }
     const message = await chargedMessage(rpc, method);
     if (!method.isStream && rpc.deadlineMs !== Infinity) {
