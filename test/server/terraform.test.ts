@@ -6,6 +6,7 @@ import { json } from "node:stream/consumers";
 import { test, type TestContext } from "node:test";
 import { Flotilla } from "../../client/index.ts";
 import type { Config } from "../../server/base/config/config.ts";
+import { versionsKept } from "../../server/data/terraform/versions.ts";
 import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
 import { MemoryAccess } from "./memory-access.ts";
@@ -239,19 +240,38 @@ for (const [address, lock, unlock] of [
   });
 }
 
-test("a change that has only given the old state a version is not reported as refused", async (context) => {
-  const { server, client, send, status } = await start(context);
-  await client.put("terraform/{s}/state", old);
-  const execute = server.keyspace.execute.bind(server.keyspace);
-  const spy = context.mock.method(server.keyspace, "execute", async (...given: unknown[]) => {
-    spy.mock.restore();
-    const answer = await execute(...(given as Parameters<typeof execute>));
-    await send("LOCK", "s", info("b"));
-    return answer;
-  });
-  assert.equal(await status("POST", "s", next), 504);
-  assert.equal(await status("POST", "s", next), 423);
-});
+for (const [method, body] of [["POST", next], ["DELETE"]] as const) {
+  for (const [id, refusal] of [
+    [null, 423],
+    ["a", 412],
+  ] as const) {
+    test(`a ${method} that has only given the old state a version gets ${refusal}`, async (context) => {
+      const { server, client, send, status, listed } = await start(context);
+      for (let serial = 1; serial <= versionsKept; serial++) {
+        await send("POST", "s", stateOf(serial));
+      }
+      await client.put("terraform/{s}/state", old);
+      const before = await listed("s");
+      if (id !== null) {
+        await send("LOCK", "s", info(id));
+      }
+      const execute = server.keyspace.execute.bind(server.keyspace);
+      const spy = context.mock.method(server.keyspace, "execute", async (...given: unknown[]) => {
+        spy.mock.restore();
+        const answer = await execute(...(given as Parameters<typeof execute>));
+        await send("UNLOCK", "s");
+        await send("LOCK", "s", info("b"));
+        return answer;
+      });
+      assert.equal(await status(method, id === null ? "s" : `s?ID=${id}`, body), refusal);
+      assert.equal((await send("GET", "s")).text, old);
+      assert.deepEqual(await listed("s"), before);
+
+      assert.equal(await status(method, "s?ID=b", body), 200);
+      assert.equal((await listed("s")).length, versionsKept);
+    });
+  }
+}
 
 test("a lock that cannot work is refused, and changes nothing", async (context) => {
   const { url, send, status } = await start(context);

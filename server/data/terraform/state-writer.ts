@@ -1,7 +1,6 @@
 import { Buffer } from "node:buffer";
 import type { IdempotencyKey, PutCommand } from "../../../storage/commands/commands.ts";
 import { ServiceError } from "../../base/api/errors.ts";
-import { afterWrite } from "../../base/api/writes.ts";
 import type { Log } from "../../base/runtime/log.ts";
 import type { Call } from "../keyspace/call.ts";
 import type { KeyedRequest } from "../keyspace/keyed-request.ts";
@@ -56,8 +55,6 @@ export class TerraformWriter {
   readonly #call: Call;
   readonly #permit: WritePermit;
   #isTransfer = false;
-  /** Whether this request has given the current state a version, which displaces the oldest. */
-  #hasSaved = false;
 
   constructor(kit: WriterDependencies, keys: StateKeys, call: Call, permit: WritePermit) {
     this.#kit = kit;
@@ -75,8 +72,9 @@ export class TerraformWriter {
       const change = { operations: [put], once: this.#kit.keyedFor?.(label.sha256)?.attempts };
       return this.#change(async (history) =>
         history.versions.at(-1)?.sha256 === label.sha256 || !this.#hasRoom
-          ? (await this.#commit(history, change)) && history.next - 1
-          : (await this.#addVersion(history, put, label, change)) && history.next,
+          ? (await this.#commit(history, trimming(change, history, 0))) && history.next - 1
+          : (await this.#addVersion(history, put, label, trimming(change, history, 1))) &&
+            history.next,
       );
     };
     if (state instanceof Uint8Array) {
@@ -109,7 +107,8 @@ export class TerraformWriter {
     const operations = [deleteKey(this.#keys.state)];
     const change = { operations, once: this.#kit.keyedFor?.("")?.attempts };
     return this.#change(
-      async (history) => (await this.#commit(history, change)) && history.next - 1,
+      async (history) =>
+        (await this.#commit(history, trimming(change, history, 0))) && history.next - 1,
     );
   }
 
@@ -119,13 +118,7 @@ export class TerraformWriter {
   }
 
   /** Repeats `attempt` while it resolves to false. First gives the current state a version. */
-  #change(attempt: (history: StateHistory) => Promise<number | false>): Promise<number> {
-    return this.#repeat(attempt).catch((error: unknown) => {
-      throw this.#hasSaved ? afterWrite("the current state has got a version", error) : error;
-    });
-  }
-
-  async #repeat(attempt: (history: StateHistory) => Promise<number | false>): Promise<number> {
+  async #change(attempt: (history: StateHistory) => Promise<number | false>): Promise<number> {
     for (let attempts = 0; attempts < attemptsMax; attempts++) {
       this.#call.beginPhase();
       const history = await readHistory(this.#kit.keyspace, this.#keys, this.#call);
@@ -138,17 +131,17 @@ export class TerraformWriter {
     throw new ServiceError("overloaded", detail);
   }
 
-  /** Saves a state that has no version. Resolves to whether the history must be read again. */
+  /**
+   * Saves a state that has no version. Resolves to whether the history must be read again. The list
+   * of versions stays the same, so a request that is refused afterwards has changed nothing.
+   */
   async #savesCurrent(history: StateHistory): Promise<boolean> {
     const { unsaved } = history;
     if (unsaved === null || !this.#hasRoom) {
       return false;
     }
     try {
-      const isSaved = await this.#addVersion(history, unsaved, labelOfUnsaved(unsaved), {
-        operations: [],
-      });
-      this.#hasSaved ||= isSaved;
+      await this.#addVersion(history, unsaved, labelOfUnsaved(unsaved), { operations: [] });
     } catch (error) {
       const code = error instanceof ServiceError ? error.code : null;
       if (code === "value_incomplete" || code === "value_too_large") {
@@ -171,11 +164,9 @@ export class TerraformWriter {
     change: Change,
   ): Promise<boolean> {
     const key = versionKey(this.#keys, history.next);
-    const oldest = history.versions.slice(0, 1 - versionsKept).slice(0, versionsKept);
     const commit = (put: PutCommand): Promise<boolean> => {
       const labelled = { ...put, contentType: contentTypeOf(label) };
-      const deletions = oldest.map((each) => deleteKey(each.key));
-      const operations = [...change.operations, labelled, ...deletions];
+      const operations = [...change.operations, labelled];
       return this.#commit(history, { ...change, operations }, [{ key, revision: 0 }]);
     };
     const bytesMax = Math.min(doubledBytesMax, this.#kit.keyspace.limits.valueBytesMax);
@@ -239,4 +230,11 @@ export class TerraformWriter {
         : this.#kit.keyspace.large.download({ key, large, start: 0, end: sizeBytes }, this.#call);
     return { body, announcedBytes: sizeBytes, expectedSha256: () => Buffer.from(sha256, "hex") };
   }
+}
+
+/** Makes a change also delete the oldest versions, so that `addedCount` more fit. */
+function trimming(change: Change, { versions }: StateHistory, addedCount: 0 | 1): Change {
+  const oldest = versions.slice(0, addedCount - versionsKept).slice(0, versionsKept);
+  const deletions = oldest.map((each) => deleteKey(each.key));
+  return { ...change, operations: [...change.operations, ...deletions] };
 }
