@@ -70,6 +70,31 @@ describe("POST /v1/requeue", () => {
     assert.deepEqual([plain.ttl_ms, member.ttl_group], [null, "{q}group"]);
   });
 
+  for (const headers of [{}, { "idempotency-key": "all-pages" }]) {
+    const how = "idempotency-key" in headers ? "with" : "without";
+
+    test(`ends a page at a job that cannot move, ${how} an Idempotency-Key`, async () => {
+      await server.request({ method: "PUT", url: "/v1/ttl-groups/{q}group?ttl=1m" });
+      await put("failed/2?ttl=group:{q}group");
+      await Promise.all([put("failed/1"), put("failed/3")]);
+      let member = 0;
+      while ((await put(`${"m".repeat(1000)}${member}?ttl=group:{q}group`)).statusCode === 201) {
+        member += 1;
+      }
+      const page = (cursor?: string) => {
+        const payload = { from: "{q}failed/", to: "{q}mail/", cursor };
+        return server.request({ method: "POST", url: "/v1/requeue", headers, payload });
+      };
+      const first = await page();
+      assert.partialDeepStrictEqual(first.json(), { moved: 2, more: true });
+      await put("failed/4");
+      const second = await page(first.json().next_cursor);
+      assert.partialDeepStrictEqual(second.json(), { code: "ttl_group_full", applied: "no" });
+      const keys = (await get("/v1/kv?prefix={q}failed/")).items.map((it) => it.key);
+      assert.deepEqual(keys, ["{q}failed/2", "{q}failed/4"]);
+    });
+  }
+
   test("moves one job, and none whose key only begins like it", async () => {
     await Promise.all([put("failed/1"), put("failed/10"), put("failed/20")]);
     assert.deepEqual((await requeue({ key: "{q}failed/1" })).json(), { moved: 1, more: false });

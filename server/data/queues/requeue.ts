@@ -7,7 +7,7 @@ import type {
 import { isDelayed, type MaybeJob, newJob } from "../../../storage/commands/job-state.ts";
 import type { ScanItem } from "../../../storage/commands/queries.ts";
 import { keyAfter, latin1Of, startsWith } from "../../../storage/disk/key-ranges.ts";
-import { ServiceError } from "../../base/api/errors.ts";
+import { errorDefinitions, ServiceError } from "../../base/api/errors.ts";
 import { afterWrite, isRefusal } from "../../base/api/writes.ts";
 import { checkSeparator } from "./policy.ts";
 import type { Call } from "../keyspace/call.ts";
@@ -66,6 +66,9 @@ const owner = "flotilla requeue";
  * Moves keys to another prefix, each in one step, and without their failures. They keep the rest of
  * their delay and of their time to live. Jobs that workers have stay.
  *
+ * If keys have moved and another one cannot, the page ends before that key. The next request then
+ * gets the refusal, and has changed nothing.
+ *
  * With an Idempotency-Key, all attempts choose the same keys, and each of these moves at most once.
  */
 export async function requeue(
@@ -108,7 +111,7 @@ async function movePage(mover: Mover): Promise<Omit<RequeueResult, "replayed">> 
     for (let left = limit; left > 0 && next !== null; choices?.next()) {
       const range = only ? rangeOfKey(only) : { prefix: from, start: next, end: null };
       listing ??= await scan(keyspace, range, left, call);
-      let step = await choose(listing, Math.min(left, movesMax));
+      let step = await choose(listing, Math.min(left, movesMax), request.start);
       const kept = await choices?.keep([step.next ?? new Uint8Array(0), ...step.keys], call.step());
       if (kept?.replayed) {
         const [after, ...keys] = kept.choice;
@@ -122,9 +125,14 @@ async function movePage(mover: Mover): Promise<Omit<RequeueResult, "replayed">> 
         const isMoved = await moveOnce(mover, key, items?.[at] ?? null);
         moved += Number(isMoved);
       });
-      const errors = (await Promise.allSettled(moves)).flatMap((each) =>
+      const outcomes = await Promise.allSettled(moves);
+      const errors = outcomes.flatMap((each) =>
         each.status === "rejected" ? [each.reason as unknown] : [],
       );
+      const failed = keys.find((_, at) => outcomes[at]?.status === "rejected");
+      if (failed && moved > 0 && errors.every(isFinal) && isAfter(failed, request.start)) {
+        return { moved, next: failed };
+      }
       if (errors.length > 0) {
         throw errors.find((error) => !isRefusal(error)) ?? errors[0];
       }
@@ -135,7 +143,17 @@ async function movePage(mover: Mover): Promise<Omit<RequeueResult, "replayed">> 
   }
 }
 
-async function choose(listing: Listing, limit: number): Promise<Step> {
+/** Returns whether an error is a refusal that a repetition would get, too. */
+function isFinal(error: unknown): boolean {
+  return isRefusal(error) && !errorDefinitions[error.code].retryable;
+}
+
+function isAfter(key: Uint8Array, position: Uint8Array): boolean {
+  return Buffer.compare(key, position) > 0;
+}
+
+/** A key at the `start` of the page moves alone, because the page cannot end before it. */
+async function choose(listing: Listing, limit: number, start: Uint8Array): Promise<Step> {
   const items: ScanItem[] = [];
   let bytes = 0;
   let names = 0;
@@ -145,7 +163,8 @@ async function choose(listing: Listing, limit: number): Promise<Step> {
       bytes += item.record.large?.sizeBytes ?? item.record.value.length;
       names += item.key.length;
     }
-    return items.length < limit && bytes < movingBytes && names < namesBytes;
+    const isAlone = "key" in item && !isAfter(item.key, start);
+    return !isAlone && items.length < limit && bytes < movingBytes && names < namesBytes;
   });
   const next = (await listing.hasMore()) ? listing.position : null;
   return { keys: items.map(({ key }) => key), items, next };

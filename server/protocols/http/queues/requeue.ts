@@ -39,7 +39,7 @@ export const requeueRoutes: Routes = (app, kit) => {
     id: "requeueJobs",
     summary: "Move dead letters or other jobs to a queue",
     description:
-      "Each key moves in one step. It keeps its value, the rest of its delay, and the rest of its time to live or its TTL group. It loses its attempts. If its new name is taken, it gets the suffix `~REVISION`. A job that a worker has stays. The request needs the permission `lock` for `from`. Repeat it with `next_cursor` while `more` is true.",
+      "Each key moves in one step. It keeps its value, the rest of its delay, and the rest of its time to live or its TTL group. It loses its attempts. If its new name is taken, it gets the suffix `~REVISION`. A job that a worker has stays. The request needs the permission `lock` for `from`. Repeat it with `next_cursor` while `more` is true. If a key cannot move, for example away from its TTL group, the answer counts the keys that have moved, and the next request gets the error.",
     tags: ["queues"],
     query: form,
     headers: idempotencyHeader,
