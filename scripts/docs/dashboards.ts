@@ -2,6 +2,7 @@ import {
   byNode,
   choice,
   neutralSteps,
+  nodeFilter,
   quantiles,
   row,
   series,
@@ -80,13 +81,13 @@ export const overview: Dashboard = {
           legend: "{{method}}",
         },
       ]),
-      series("Failed requests", "Share of answers with 5xx.", "percentunit", [
+      series("Failed requests", "Share of answers with 5xx, without probes.", "percentunit", [
         { expr: "flotilla:http_errors:ratio_rate5m", legend: "5xx" },
       ]),
       quantiles(
         "Latency",
-        "Time from the headers of a request to the end of its answer.",
-        "flotilla_http_request_duration_seconds",
+        "Duration of requests, without waits, streams and transfers of large values.",
+        "flotilla_http_latency_seconds",
         "method",
       ),
     ),
@@ -185,9 +186,10 @@ export const overview: Dashboard = {
       ]),
       quantiles(
         "Latency of etcd clients",
-        "By method, without streams.",
+        "By method, without streams and the waits for locks and elections.",
         "flotilla_etcd_request_duration_seconds",
         "method",
+        '{method!~"Lock|Campaign"}',
       ),
     ),
   ],
@@ -354,7 +356,7 @@ export const node: Dashboard = {
         "Delay of Raft's ticks.",
         "flotilla_tick_delay_seconds",
         "instance",
-        true,
+        nodeFilter,
       ),
     ),
     row(
@@ -364,7 +366,7 @@ export const node: Dashboard = {
         "One batch of one turn.",
         "flotilla_storage_sync_duration_seconds",
         "instance",
-        true,
+        nodeFilter,
       ),
       series(
         "Entries per write",

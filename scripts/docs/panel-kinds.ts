@@ -1,6 +1,8 @@
 import type { Panel, Query, Row, Step, Variable } from "./panels.ts";
 
-const nodeFilter = '{instance=~"$instance"}';
+/** Limits a metric to the nodes that are selected at the top of the dashboard. */
+export const nodeFilter = '{instance=~"$instance"}';
+
 const goodWhenOne: readonly Step[] = [
   { from: null, color: "red" },
   { from: 1, color: "green" },
@@ -54,9 +56,8 @@ export function quantiles(
   description: string,
   histogram: string,
   label: string,
-  ofChosenNodes = false,
+  filter = "",
 ): Panel {
-  const filter = ofChosenNodes ? nodeFilter : "";
   const rate = `sum by (${label}, le) (rate(${histogram}_bucket${filter}[$__rate_interval]))`;
   return series(title, description, "s", [
     { expr: `histogram_quantile(0.5, ${rate})`, legend: `{{${label}}} p50` },

@@ -123,8 +123,10 @@ export class Diagnostics implements RequestObserver {
   onAnswer(answer: FinishedRequest): void {
     const { metrics, logsRequests, log } = this.#options;
     metrics.instruments.httpRequestsInFlight.inc(-1);
-    metrics.httpRequest(answer.method, answer.route, answer.code, answer.durationMs / 1000);
+    const seconds = answer.durationMs / 1000;
+    metrics.httpRequest(answer.method, answer.route, answer.code, seconds);
     if (!answer.isLasting) {
+      metrics.instruments.httpLatencySeconds.observe({ method: answer.method }, seconds);
       this.#slow.note(answer.durationMs, () => describeSlow(answer));
     }
     if (logsRequests()) {

@@ -123,6 +123,12 @@ function declareHttp(declare: MetricDeclarations<ScrapeState>) {
       requestSeconds,
       ["method", "route"],
     ),
+    httpLatencySeconds: declare.histogram(
+      "http_latency_seconds",
+      "Duration of the requests, except streams, transfers of large values and requests that wait on purpose.",
+      requestSeconds,
+      ["method"],
+    ),
     etcdRequests: declare.counter(
       "etcd_requests_total",
       "Calls to the etcd ports that have ended, by the status code of gRPC.",

@@ -53,4 +53,15 @@ test("the list of slow requests", async (context) => {
       { statuses: requests.map(([status]) => status), lasting: [] },
     );
   });
+
+  await context.test("leaves out the same requests as the metric of latency", async () => {
+    const counted = async (metric: string): Promise<number> => {
+      const { text } = await send("scrape", "GET", "/metrics");
+      const series = new RegExp(`^flotilla_${metric}_count\\{method="POST".* (\\d+)$`, "gm");
+      return [...text.matchAll(series)].reduce((sum, [, count]) => sum + Number(count), 0);
+    };
+    // Of the lock's holder, its waiter and the backup, only the holder has not waited.
+    assert.equal(await counted("http_request_duration_seconds"), 3);
+    assert.equal(await counted("http_latency_seconds"), 1);
+  });
 });

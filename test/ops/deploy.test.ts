@@ -165,6 +165,16 @@ test("every query of a dashboard reads only the one cluster that its menus choos
   }
 });
 
+test("no panel and no rule takes the duration of a wait for latency", () => {
+  const panels = [...dashboardFiles().values()].flatMap(dashboardQueries);
+  for (const expr of [...panels, ...rules.map((rule) => rule.expr)]) {
+    assert.doesNotMatch(expr, /flotilla_http_request_duration_seconds/);
+    if (expr.includes("flotilla_etcd_request_duration_seconds")) {
+      assert.match(expr, /method!~"Lock\|Campaign"/);
+    }
+  }
+});
+
 test("every alert has a description, a link to the runbook, and a unit test in which it fires", () => {
   const runbook = read("docs/troubleshooting.md");
   const tests = ["alerts", "slow_alerts", "findings"]

@@ -4,6 +4,26 @@ group_eval_order: [flotilla-recording, flotilla-alerts]
 evaluation_interval: 15s
 
 tests:
+  - name: Probes neither count as failed requests, nor hide them
+    interval: 1m
+    input_series:
+      - series: 'flotilla_http_requests_total{job="good",route="/v1/kv/*",code="200"}'
+        values: "0+60x10"
+      - series: 'flotilla_http_requests_total{job="good",route="/readyz",code="503"}'
+        values: "0+60x10"
+      - series: 'flotilla_http_requests_total{job="good",route="/livez",code="503"}'
+        values: "0+60x10"
+      - series: 'flotilla_http_requests_total{job="bad",route="/v1/kv/*",code="503"}'
+        values: "0+60x10"
+      - series: 'flotilla_http_requests_total{job="bad",route="/readyz",code="200"}'
+        values: "0+6000x10"
+    promql_expr_test:
+      - expr: flotilla:http_errors:ratio_rate5m
+        eval_time: 10m
+        exp_samples:
+          - { labels: 'flotilla:http_errors:ratio_rate5m{job="good"}', value: 0 }
+          - { labels: 'flotilla:http_errors:ratio_rate5m{job="bad"}', value: 1 }
+
   - name: A cluster that works raises nothing
     interval: 15s
     input_series:

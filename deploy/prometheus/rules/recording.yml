@@ -47,13 +47,13 @@ groups:
       - record: flotilla:http_requests:rate1m
         expr: sum by (job, namespace, cluster, method) (rate(flotilla_http_requests_total[1m]))
       # Only 5xx responses count as errors. 4xx responses are expected, for example when a condition
-      # fails.
+      # fails. Probes are left out, because 503 is their way to say no.
       - record: flotilla:http_errors:ratio_rate5m
         expr: >-
-          (sum by (job, namespace, cluster) (rate(flotilla_http_requests_total{code=~"5.."}[5m])) or sum by (job, namespace, cluster) (rate(flotilla_http_requests_total[5m])) * 0)
-          / (sum by (job, namespace, cluster) (rate(flotilla_http_requests_total[5m])) > 0)
+          (sum by (job, namespace, cluster) (rate(flotilla_http_requests_total{code=~"5..",route!~"/livez|/readyz"}[5m])) or sum by (job, namespace, cluster) (rate(flotilla_http_requests_total[5m])) * 0)
+          / (sum by (job, namespace, cluster) (rate(flotilla_http_requests_total{route!~"/livez|/readyz"}[5m])) > 0)
       - record: flotilla:http_request_seconds:p99_5m
-        expr: histogram_quantile(0.99, sum by (job, namespace, cluster, method, le) (rate(flotilla_http_request_duration_seconds_bucket[5m])))
+        expr: histogram_quantile(0.99, sum by (job, namespace, cluster, method, le) (rate(flotilla_http_latency_seconds_bucket[5m])))
       - record: flotilla:commit_seconds:p99_5m
         expr: histogram_quantile(0.99, sum by (job, namespace, cluster, instance, le) (rate(flotilla_raft_commit_duration_seconds_bucket[5m])))
       - record: flotilla:sync_seconds:p99_5m
