@@ -1,5 +1,5 @@
 // Writes dist/: the compiled client, the bundles, and the files that they read at run time.
-import { cpSync, mkdirSync, rmSync, writeFileSync } from "node:fs";
+import { cpSync, mkdirSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { programs } from "../server/launcher/bundles.mjs";
 import { compile, root } from "./lib/compile.mjs";
@@ -60,6 +60,10 @@ const { addCommonJs } = await import("./lib/commonjs.mjs");
 await addCommonJs(dist);
 for (const folder of ["client", "cluster", "proto", "server", "storage"]) {
   cpSync(join(root, folder), join(dist, folder), { recursive: true, filter: isAsset });
+}
+// A node serves the pages of the manual.
+for (const page of readdirSync(join(root, "docs")).filter((name) => name.endsWith(".md"))) {
+  cpSync(join(root, "docs", page), join(dist, "docs", page));
 }
 await copyBrowserLibraries();
 await writeBundles();

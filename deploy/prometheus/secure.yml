@@ -3,6 +3,8 @@ global:
   scrape_interval: 5s
   scrape_timeout: 4s
   evaluation_interval: 5s
+  # The links in alerts begin with this URL, at which a browser reaches a node.
+  external_labels: { flotilla_url: "https://localhost:8081" }
 
 rule_files:
   - rules/recording.yml

@@ -93,7 +93,8 @@ async function tryServer(release: Release, name: string, source: string): Promis
   expectEqual("the stored value", await read(`${url}/v1/kv/command`), "stored");
   const cluster = JSON.parse(await read(`${url}/v1/cluster`)) as Record<string, unknown>;
   expectEqual("the version of the node", cluster["flotilla_version"], release.version);
-  for (const path of ["docs/viewer.js", "docs/viewer.css", "dashboard/lib/uplot.js"]) {
+  const files = ["docs/viewer.js", "docs/viewer.css", "docs/README.md", "dashboard/lib/uplot.js"];
+  for (const path of files) {
     await read(`${url}/${path}`);
   }
   return {

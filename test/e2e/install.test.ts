@@ -212,8 +212,10 @@ async function tryBundle(
   }
 }
 
-/** Loads the dashboard and the API reference, with the scripts and styles that they name. */
+/** Loads the manual, the dashboard and the API reference, with the scripts and styles that they name. */
 async function tryPages(url: string): Promise<void> {
+  const remedies = await fetch(`${url}/docs/troubleshooting.md`);
+  assert.match(await remedies.text(), /id="flotillanodedown"/);
   for (const path of ["/", "/docs"]) {
     const page = await fetch(`${url}${path}`, { headers: { accept: "text/html" } });
     const html = await page.text();

@@ -177,6 +177,7 @@ test("no panel and no rule takes the duration of a wait for latency", () => {
 
 test("every alert has a description, a link to the runbook, and a unit test in which it fires", () => {
   const runbook = read("docs/troubleshooting.md");
+  const node = '{{ or $externalLabels.flotilla_url "http://localhost:8080" }}';
   const tests = ["alerts", "slow_alerts", "findings"]
     .map((name) => read(`deploy/prometheus/rules/${name}_test.yml`))
     .join();
@@ -184,7 +185,8 @@ test("every alert has a description, a link to the runbook, and a unit test in w
     assert.match(labels?.["severity"] ?? "", /^(warning|critical)$/, alert);
     assert.ok((annotations?.["summary"] ?? "").length > 0, alert);
     assert.ok((annotations?.["description"] ?? "").length > 0, alert);
-    assert.equal(annotations?.["runbook"], `docs/troubleshooting.md#${alert?.toLowerCase()}`);
+    const link = `${node}/docs/troubleshooting.md#${alert?.toLowerCase()}`;
+    assert.equal(annotations?.["runbook"], link);
     assert.ok(
       runbook.includes(`\n### ${alert}\n`),
       `docs/troubleshooting.md has no section ${alert}`,

@@ -4,6 +4,21 @@ group_eval_order: [flotilla-recording, flotilla-alerts]
 evaluation_interval: 15s
 
 tests:
+  - name: The link to a remedy begins with the external label flotilla_url
+    interval: 1m
+    external_labels: { flotilla_url: "https://kv.example.org" }
+    input_series:
+      - { series: 'flotilla_health_findings{job="kv",code="cluster_split"}', values: "1x2" }
+    alert_rule_test:
+      - alertname: FlotillaClusterSplit
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: kv }
+            exp_annotations:
+              summary: A recovery has split the cluster
+              description: Two sides run with different data. `flotilla status` names them.
+              runbook: https://kv.example.org/docs/troubleshooting.md#flotillaclustersplit
+
   - name: Probes neither count as failed requests, nor hide them
     interval: 1m
     input_series:
@@ -81,7 +96,7 @@ tests:
             exp_annotations:
               summary: n3 does not answer
               description: Prometheus cannot scrape the node. FlotillaQuorumAtRisk lists the shards that cannot lose another replica.
-              runbook: docs/troubleshooting.md#flotillanodedown
+              runbook: http://localhost:8080/docs/troubleshooting.md#flotillanodedown
       - alertname: FlotillaQuorumAtRisk
         eval_time: 5m
         exp_alerts:
@@ -89,7 +104,7 @@ tests:
             exp_annotations:
               summary: Shard 1 cannot lose another replica
               description: A majority of its replicas works, but no more. If another one fails, the shard accepts neither writes nor linearizable reads.
-              runbook: docs/troubleshooting.md#flotillaquorumatrisk
+              runbook: http://localhost:8080/docs/troubleshooting.md#flotillaquorumatrisk
       - { alertname: FlotillaQuorumLost, eval_time: 5m, exp_alerts: [] }
 
   - name: A rolling restart raises nothing
@@ -138,7 +153,7 @@ tests:
             exp_annotations:
               summary: Shard 1 has no leader
               description: No node knows a leader of the shard, so it accepts neither writes nor linearizable reads. Usually a majority of its replicas is down or cut off.
-              runbook: docs/troubleshooting.md#flotillashardwithoutleader
+              runbook: http://localhost:8080/docs/troubleshooting.md#flotillashardwithoutleader
       - { alertname: FlotillaShardWithoutLeader, eval_time: 9m, exp_alerts: [] }
 
   - name: An outage of 30 s in 5 minutes is 90 % availability, seen by the replica that saw least of it
@@ -312,7 +327,7 @@ tests:
             exp_annotations:
               summary: Keys have left their shard, and the new one does not serve them
               description: Requests for these keys fail with key_moving. `flotilla jobs` shows what the move waits for.
-              runbook: docs/troubleshooting.md#flotillakeysbetweenshards
+              runbook: http://localhost:8080/docs/troubleshooting.md#flotillakeysbetweenshards
       - { alertname: FlotillaKeysBetweenShards, eval_time: 5m, exp_alerts: [] }
 
   - name: A nearly full namespace is reported until its quota is raised
@@ -334,7 +349,7 @@ tests:
             exp_annotations:
               summary: The namespace a uses 90% of its quota
               description: At 100% it refuses puts and new leases. Raise its quota, shorten its history, or delete keys.
-              runbook: docs/troubleshooting.md#flotillanamespacefull
+              runbook: http://localhost:8080/docs/troubleshooting.md#flotillanamespacefull
       - { alertname: FlotillaNamespaceFull, eval_time: 15m, exp_alerts: [] }
 
   - name: Keys that stay locked are reported across a change of leaders, and brief locks are not
@@ -361,7 +376,7 @@ tests:
             exp_annotations:
               summary: Keys of shard 1 stay locked
               description: A transaction has been open for 2m 0s. Requests for its keys fail with key_locked.
-              runbook: docs/troubleshooting.md#flotillakeyslocked
+              runbook: http://localhost:8080/docs/troubleshooting.md#flotillakeyslocked
       - { alertname: FlotillaKeysLocked, eval_time: 4m, exp_alerts: [] }
 
   - name: A certificate that expires within two weeks is reported
@@ -380,7 +395,7 @@ tests:
             exp_annotations:
               summary: A certificate of n1 expires in 13d 23h 40m 0s
               description: After that, nodes refuse connections to this node.
-              runbook: docs/troubleshooting.md#flotillacertificateexpiring
+              runbook: http://localhost:8080/docs/troubleshooting.md#flotillacertificateexpiring
 
   - name: Clients without rights are reported, a few denials are not
     interval: 15s
@@ -402,7 +417,7 @@ tests:
             exp_annotations:
               summary: Clients are denied access
               description: 4 requests per second lack a valid token or a permission. A client has an expired token, or somebody tries to get unauthorized access.
-              runbook: docs/troubleshooting.md#flotillarequestsdenied
+              runbook: http://localhost:8080/docs/troubleshooting.md#flotillarequestsdenied
 
   - name: A node whose target vanishes is down
     interval: 1m

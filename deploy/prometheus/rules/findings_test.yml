@@ -18,7 +18,7 @@ tests:
             exp_annotations:
               summary: "A recovery has split the cluster"
               description: "Two sides run with different data. `flotilla status` names them."
-              runbook: docs/troubleshooting.md#flotillaclustersplit
+              runbook: http://localhost:8080/docs/troubleshooting.md#flotillaclustersplit
   - name: wrong_rows fires after 2m
     interval: 1m
     input_series:
@@ -33,7 +33,7 @@ tests:
             exp_annotations:
               summary: "The rows of a replica are not what was written"
               description: "Deleted keys or old values may be back, and no right replica has replaced them yet. Backups of the shard fail if it has none."
-              runbook: docs/troubleshooting.md#flotillawrongrows
+              runbook: http://localhost:8080/docs/troubleshooting.md#flotillawrongrows
   - name: a halted replica fires at once
     interval: 1m
     input_series:
@@ -54,7 +54,7 @@ tests:
             exp_annotations:
               summary: "A bug has halted the replica of shard 3 on n1"
               description: 'Entry 1234567 (increment) throws "TypeError: a bug". If all voters have halted, the shard refuses requests.'
-              runbook: docs/troubleshooting.md#flotillareplicahalted
+              runbook: http://localhost:8080/docs/troubleshooting.md#flotillareplicahalted
   - name: process_missing fires after 5m
     interval: 1m
     input_series:
@@ -69,7 +69,7 @@ tests:
             exp_annotations:
               summary: "A new process has not joined the cluster"
               description: "`flotilla status` names it, and the log of its machine says why."
-              runbook: docs/troubleshooting.md#flotillaprocessmissing
+              runbook: http://localhost:8080/docs/troubleshooting.md#flotillaprocessmissing
   - name: machine_risk fires after 1h, but not for a cluster on one machine
     interval: 1m
     input_series:
@@ -90,7 +90,7 @@ tests:
             exp_annotations:
               summary: "The loss of one machine would stop shards"
               description: "`flotilla status` names the machine and the shards."
-              runbook: docs/troubleshooting.md#flotillamachinerisk
+              runbook: http://localhost:8080/docs/troubleshooting.md#flotillamachinerisk
   - name: replicas_missing fires on any node, after 15m
     interval: 1m
     input_series:
@@ -107,7 +107,7 @@ tests:
             exp_annotations:
               summary: "Shards have fewer replicas than they should"
               description: "`flotilla status` names the shards and the next step."
-              runbook: docs/troubleshooting.md#flotillareplicasmissing
+              runbook: http://localhost:8080/docs/troubleshooting.md#flotillareplicasmissing
   - name: writes_refused fires on any node, after 30s
     interval: 1m
     input_series:
@@ -124,7 +124,7 @@ tests:
             exp_annotations:
               summary: "Shards refuse writes, because disks are nearly full"
               description: "`flotilla status` says how much space each node needs."
-              runbook: docs/troubleshooting.md#flotillawritesrefused
+              runbook: http://localhost:8080/docs/troubleshooting.md#flotillawritesrefused
   - name: restore_incomplete fires on any node, after 1h
     interval: 1m
     input_series:
@@ -141,7 +141,7 @@ tests:
             exp_annotations:
               summary: "A restore has not ended"
               description: "No key can be used until it ends or is abandoned."
-              runbook: docs/troubleshooting.md#flotillarestoreincomplete
+              runbook: http://localhost:8080/docs/troubleshooting.md#flotillarestoreincomplete
   - name: writes_closed fires on any node, after 5m
     interval: 1m
     input_series:
@@ -158,7 +158,7 @@ tests:
             exp_annotations:
               summary: "A switchover or a promotion has closed the cluster"
               description: "`flotilla status` names the next step."
-              runbook: docs/troubleshooting.md#flotillawritesclosed
+              runbook: http://localhost:8080/docs/troubleshooting.md#flotillawritesclosed
   - name: standby_promoted fires on any node, after 1m
     interval: 1m
     input_series:
@@ -175,7 +175,7 @@ tests:
             exp_annotations:
               summary: "A standby was promoted while its source ran"
               description: "Both clusters may take writes, unless it was a drill."
-              runbook: docs/troubleshooting.md#flotillastandbypromoted
+              runbook: http://localhost:8080/docs/troubleshooting.md#flotillastandbypromoted
   - name: continuous_backup_behind fires on any node, after 5m
     interval: 1m
     input_series:
@@ -192,7 +192,7 @@ tests:
             exp_annotations:
               summary: "Continuous backup does not advance"
               description: "The latest changes cannot be restored. `flotilla status` names the reason."
-              runbook: docs/troubleshooting.md#flotillacontinuousbackupbehind
+              runbook: http://localhost:8080/docs/troubleshooting.md#flotillacontinuousbackupbehind
   - name: standby_behind fires on any node, after 5m
     interval: 1m
     input_series:
@@ -209,7 +209,7 @@ tests:
             exp_annotations:
               summary: "The standby has no recent whole state"
               description: "Read the output of `flotilla restore TARGET --follow`, and check the source."
-              runbook: docs/troubleshooting.md#flotillastandbybehind
+              runbook: http://localhost:8080/docs/troubleshooting.md#flotillastandbybehind
   - name: standby_stalled fires on any node, after 5m
     interval: 1m
     input_series:
@@ -226,7 +226,7 @@ tests:
             exp_annotations:
               summary: "Nothing keeps the standby up to date"
               description: "Run `flotilla restore TARGET --follow` again, or read its output."
-              runbook: docs/troubleshooting.md#flotillastandbystalled
+              runbook: http://localhost:8080/docs/troubleshooting.md#flotillastandbystalled
   - name: namespace_loading fires on any node, after 1h
     interval: 1m
     input_series:
@@ -243,7 +243,7 @@ tests:
             exp_annotations:
               summary: "A restore or an import into a namespace has not ended"
               description: "The namespace refuses clients. `flotilla status` names it."
-              runbook: docs/troubleshooting.md#flotillanamespaceloading
+              runbook: http://localhost:8080/docs/troubleshooting.md#flotillanamespaceloading
   - name: audit_lines_lost fires on any node, after 1m
     interval: 1m
     input_series:
@@ -258,7 +258,7 @@ tests:
             exp_annotations:
               summary: "An audit log has a gap"
               description: "A node could not write some lines. `flotilla status` names it."
-              runbook: docs/troubleshooting.md#flotillaauditlineslost
+              runbook: http://localhost:8080/docs/troubleshooting.md#flotillaauditlineslost
   - name: node_starting fires for its node, after 15m
     interval: 1m
     input_series:
@@ -273,7 +273,7 @@ tests:
             exp_annotations:
               summary: "n1 has not founded or joined a cluster"
               description: "The node serves no key. Its log says what it waits for."
-              runbook: docs/troubleshooting.md#flotillanodestarting
+              runbook: http://localhost:8080/docs/troubleshooting.md#flotillanodestarting
   - name: link_unstable fires after 5m
     interval: 1m
     input_series:
@@ -288,7 +288,7 @@ tests:
             exp_annotations:
               summary: "A link between nodes keeps breaking or losing packets"
               description: "`flotilla status` names the nodes."
-              runbook: docs/troubleshooting.md#flotillalinkunstable
+              runbook: http://localhost:8080/docs/troubleshooting.md#flotillalinkunstable
   - name: disk_slow fires after 5m
     interval: 1m
     input_series:
@@ -303,7 +303,7 @@ tests:
             exp_annotations:
               summary: "Syncs of a node take a second or more"
               description: "`flotilla status` names the node."
-              runbook: docs/troubleshooting.md#flotilladiskslow
+              runbook: http://localhost:8080/docs/troubleshooting.md#flotilladiskslow
   - name: nodes_disagree and replicas_behind fire without any other metric, after 15m
     interval: 1m
     input_series:
@@ -320,9 +320,9 @@ tests:
             exp_annotations:
               summary: "The finding nodes_disagree has lasted for 15 minutes"
               description: "`flotilla status` names the nodes and the next step."
-              runbook: docs/troubleshooting.md#flotillareplicationimpaired
+              runbook: http://localhost:8080/docs/troubleshooting.md#flotillareplicationimpaired
           - exp_labels: { job: flotilla, code: replicas_behind, severity: warning }
             exp_annotations:
               summary: "The finding replicas_behind has lasted for 15 minutes"
               description: "`flotilla status` names the nodes and the next step."
-              runbook: docs/troubleshooting.md#flotillareplicationimpaired
+              runbook: http://localhost:8080/docs/troubleshooting.md#flotillareplicationimpaired

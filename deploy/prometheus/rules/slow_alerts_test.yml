@@ -25,7 +25,7 @@ tests:
             exp_annotations:
               summary: n1 found damage on its disk
               description: 3 replicas did not match their checksums when the node started. The node restores them from the other nodes. Its disk or memory may be failing.
-              runbook: docs/troubleshooting.md#flotilladiskdamaged
+              runbook: http://localhost:8080/docs/troubleshooting.md#flotilladiskdamaged
       - { alertname: FlotillaDiskDamaged, eval_time: 70m, exp_alerts: [] }
 
   - name: Damage that scrubbing finds is reported long after the start of the process
@@ -69,7 +69,7 @@ tests:
             exp_annotations:
               summary: A change of the cluster does not progress
               description: 1 jobs wait for something, for example for a node that can take replicas. GET /v1/jobs says what is missing.
-              runbook: docs/troubleshooting.md#flotillajobwaiting
+              runbook: http://localhost:8080/docs/troubleshooting.md#flotillajobwaiting
       - { alertname: FlotillaJobWaiting, eval_time: 40m, exp_alerts: [] }
 
   - name: A job whose arc moves stand still is reported, and one that progresses is not
@@ -88,7 +88,7 @@ tests:
             exp_annotations:
               summary: No arc move has ended for an hour
               description: A job that adds or removes shards has 3 arc moves left. `flotilla jobs` shows what it waits for.
-              runbook: docs/troubleshooting.md#flotillaarcmovestalled
+              runbook: http://localhost:8080/docs/troubleshooting.md#flotillaarcmovestalled
 
   - name: A lasting recommendation is reported once, with its command
     interval: 1m
@@ -104,7 +104,7 @@ tests:
             exp_annotations:
               summary: The shards are too large, or too few for the nodes
               description: Run `flotilla shards add 8`. `flotilla status` shows the reason.
-              runbook: docs/troubleshooting.md#flotillashardsrecommended
+              runbook: http://localhost:8080/docs/troubleshooting.md#flotillashardsrecommended
       - { alertname: FlotillaShardsRecommended, eval_time: 75m, exp_alerts: [] }
 
   - name: A schedule without a recent backup is reported, also if it has never succeeded
@@ -139,7 +139,7 @@ tests:
             exp_annotations: &overdue
               summary: No verified backup for too long
               description: A backup is due every 1h 0m 0s, but none has succeeded in time. `flotilla status` shows the last failure.
-              runbook: docs/troubleshooting.md#flotillabackupoverdue
+              runbook: http://localhost:8080/docs/troubleshooting.md#flotillabackupoverdue
       - alertname: FlotillaBackupOverdue
         eval_time: 130m
         exp_alerts:
@@ -164,7 +164,7 @@ tests:
             exp_annotations:
               summary: The cluster has no schedule and no recent backup
               description: Set --backup-target, or run `flotilla backup` every day.
-              runbook: docs/troubleshooting.md#flotillabackupmissing
+              runbook: http://localhost:8080/docs/troubleshooting.md#flotillabackupmissing
 
   - name: Planned moves raise nothing
     interval: 1m
@@ -215,5 +215,5 @@ tests:
             exp_annotations:
               summary: A job has waited in mail/ for more than 15 minutes
               description: The queue has no workers, or too few.
-              runbook: docs/troubleshooting.md#flotillaqueuestalled
+              runbook: http://localhost:8080/docs/troubleshooting.md#flotillaqueuestalled
       - { alertname: FlotillaQueueStalled, eval_time: 35m, exp_alerts: [] }

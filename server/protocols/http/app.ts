@@ -47,6 +47,7 @@ import { requeueRoutes } from "./queues/requeue.ts";
 import { queueRoutes } from "./queues/routes.ts";
 import { restoreRoutes } from "./restore/routes.ts";
 import { batchRoutes } from "./batch/routes.ts";
+import { manualRoutes } from "./node/manual-routes.ts";
 import { describeRoutes } from "./node/openapi.ts";
 import { referenceRoutes } from "./node/reference-routes.ts";
 import { BrokenRequests } from "./kit/broken-requests.ts";
@@ -133,6 +134,7 @@ export async function buildApp(options: AppOptions): Promise<App> {
     probeRoutes(diagnostics),
     healthRoutes(diagnostics),
     dashboardRoutes,
+    manualRoutes,
     referenceRoutes(describeRoutes(app, options.version)),
   ];
   const onFree = (): void => {
