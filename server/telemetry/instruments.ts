@@ -18,6 +18,7 @@ import {
   declareUsage,
 } from "./cluster-instruments.ts";
 import type { MetricDeclarations, MetricValue } from "./declarations.ts";
+import { declareHttp } from "./http-instruments.ts";
 import {
   lagBytesOf,
   type NodeSnapshot,
@@ -106,71 +107,6 @@ function declareProcess(declare: MetricDeclarations<ScrapeState>) {
       "trace_spans_total",
       "Trace spans by result: exported, failed (the collector refused them or was not reachable).",
       ["result"],
-    ),
-  };
-}
-
-function declareHttp(declare: MetricDeclarations<ScrapeState>) {
-  return {
-    httpRequests: declare.counter(
-      "http_requests_total",
-      "Requests answered, or left by the client (499). Each part of a combined request counts, too.",
-      ["method", "route", "code"],
-    ),
-    httpRequestSeconds: declare.histogram(
-      "http_request_duration_seconds",
-      "Time from the headers of a request to the end of its answer.",
-      requestSeconds,
-      ["method", "route"],
-    ),
-    httpLatencySeconds: declare.histogram(
-      "http_latency_seconds",
-      "Duration of the requests, except streams, transfers of large values and requests that wait on purpose.",
-      requestSeconds,
-      ["method"],
-    ),
-    etcdRequests: declare.counter(
-      "etcd_requests_total",
-      "Calls to the etcd ports that have ended, by the status code of gRPC.",
-      ["name", "method", "code"],
-    ),
-    etcdRequestSeconds: declare.histogram(
-      "etcd_request_duration_seconds",
-      "Duration of the calls to the etcd ports, except streams.",
-      requestSeconds,
-      ["method"],
-    ),
-    httpRequestsInFlight: declare.plainGauge(
-      "http_requests_in_flight",
-      "Requests in progress, except etcd calls.",
-    ),
-    httpRejected: declare.counter(
-      "http_rejected_total",
-      "Requests refused before processing, by error code: the node has reached a limit, the client lacks the right or the node cannot confirm it, or the request is not valid HTTP.",
-      ["code"],
-    ),
-    httpConnectionsCut: declare.counter(
-      "http_connections_cut_total",
-      "Connections or etcd calls closed because the client did not read its answers (stalled) or sent too many requests ahead (pipelining).",
-      ["reason"],
-    ),
-    heldBytes: declare.computed(
-      "held_bytes",
-      "Bytes that the node holds for clients and other nodes: all, and for the one that uses most.",
-      ["of"],
-      ({ parts: { budget } }) => [
-        ["all", budget.heldBytes],
-        ["largest", budget.largestAccountBytes],
-      ],
-    ),
-    forwardedRequests: declare.counter(
-      "forwarded_requests_total",
-      "Operations forwarded to another node, by result.",
-      ["peer", "result"],
-    ),
-    wrongShard: declare.plainCounter(
-      "wrong_shard_total",
-      "Operations that reached the wrong shard, because the sender had an outdated cluster map.",
     ),
   };
 }

@@ -212,7 +212,7 @@ async function tryBundle(
   }
 }
 
-/** Loads the manual, the dashboard and the API reference, with the scripts and styles that they name. */
+/** Loads the manual, the dashboard and the API reference, with their scripts and styles. */
 async function tryPages(url: string): Promise<void> {
   const remedies = await fetch(`${url}/docs/troubleshooting.md`);
   assert.match(await remedies.text(), /id="flotillanodedown"/);

@@ -5,7 +5,8 @@ import { rules } from "../ops/support/rules.ts";
 import { MemoryAccess } from "./memory-access.ts";
 import { startServer } from "./support.ts";
 
-const server = await startServer({}, { access: new MemoryAccess().control });
+const access = new MemoryAccess({ bootstrapToken: "first-token-".repeat(4) });
+const server = await startServer({}, { access: access.control });
 after(() => server.close());
 
 /** Follows a link without a token, and returns the page from its anchor on. */
