@@ -75,13 +75,15 @@ export class OutcomeUnknownError extends FlotillaError {
   /** The idempotency key with which the call can be repeated. Null if the call had no key. */
   readonly idempotencyKey: string | null;
 
-  constructor(failure: FailureDetails, idempotencyKey: string | null) {
-    // A node's "nothing was done" is true only of the attempt that it has answered.
+  /** @param earlier says what the call has done before the step that has failed */
+  constructor(failure: FailureDetails, idempotencyKey: string | null, earlier?: string) {
     const { code, message, status, problem, cause } = failure;
-    const prefix =
-      problem?.["applied"] === "no"
-        ? "one attempt has an unknown outcome, and another was refused: "
-        : "";
+    // A node's "nothing was done" is true only of the attempt that it has answered.
+    const isRefused = problem?.["applied"] === "no";
+    const attempts = isRefused
+      ? "one attempt has an unknown outcome, and another was refused: "
+      : "";
+    const prefix = earlier === undefined ? attempts : `${earlier}: `;
     super({ code, message: `${prefix}${message}`, status, problem, cause });
     this.idempotencyKey = idempotencyKey;
   }
@@ -112,9 +114,20 @@ export function isFinal({ code, problem }: Pick<FailureDetails, "code" | "proble
   return isOfKey && (problem?.["applied"] ?? "no") === "no";
 }
 
-/** Returns the error of a call whose step has failed after an earlier one has changed something. */
-export function afterChange(error: unknown, idempotencyKey: string | null = null): unknown {
-  return error instanceof NotDoneError ? new OutcomeUnknownError(error, idempotencyKey) : error;
+/**
+ * Returns the error of a call whose step has failed after an earlier one has changed something.
+ *
+ * @param earlier says what has changed, if that is known
+ */
+export function afterChange(
+  error: unknown,
+  idempotencyKey: string | null = null,
+  earlier?: string,
+): unknown {
+  if (error instanceof NotDoneError) {
+    return new OutcomeUnknownError(error, idempotencyKey, earlier);
+  }
+  return error;
 }
 
 /** Returns the error for a request that the client refuses before it sends anything. */

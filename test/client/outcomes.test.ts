@@ -251,3 +251,14 @@ test("a slow recovery stays with the node that has begun it", async (context) =>
   ]);
   assert.deepEqual(requests, [1, 1]);
 });
+
+test("a requeue whose second page is refused says how many jobs have moved", async (context) => {
+  const page = answers(200, { moved: 2, more: true, next_cursor: "c" });
+  const node = await startScriptedNode(context, page, refuses(409, "ttl_group_full"));
+  const client = new Flotilla({ endpoints: node.url });
+  context.after(() => client.close());
+  await assert.rejects(client.requeue("failed/", "mail/"), {
+    code: "ttl_group_full",
+    message: "2 jobs were moved, and others remain: ttl_group_full by script",
+  });
+});

@@ -109,6 +109,7 @@ export async function requeue(
     } while (cursor !== undefined);
     return count;
   } catch (error) {
-    throw count > 0 ? afterChange(error, name) : error;
+    const moved = `${count} jobs were moved, and others remain`;
+    throw count > 0 ? afterChange(error, name, moved) : error;
   }
 }
