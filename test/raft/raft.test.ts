@@ -622,6 +622,12 @@ describe("a lease", () => {
     assert.equal(raft.leaseRead(0), null);
   });
 
+  test("does not outlast a pause of the process", () => {
+    const raft = withLease();
+    raft.tick(options.electionTicks);
+    assert.equal(raft.leaseRead(0), null);
+  });
+
   test("does not outlast a time in which the group was quiesced", () => {
     const raft = withLease();
     feed(raft, acceptedBy(c, 1));
