@@ -17,10 +17,14 @@ import {
   previousRelease,
   type Release,
   releaseWithoutHealth,
+  releaseWithoutJobStarts,
   unpackRelease,
 } from "./previous-release.ts";
 
-for (const release of isFullRun ? [previousRelease, releaseWithoutHealth] : [previousRelease]) {
+// The manual tells users of 0.5.0 to skip 0.6.0.
+const earlierReleases = isFullRun ? [releaseWithoutJobStarts, releaseWithoutHealth] : [];
+
+for (const release of [previousRelease, ...earlierReleases]) {
   test(`a cluster of ${release.commit} is upgraded node by node while clients write, and a node can go back with its directory until the level rises`, (context) =>
     upgradeAndReturn(context, release));
 }
