@@ -170,6 +170,8 @@ export const featureLevels = {
   postponed_dead_letters: 8,
   /** A node can record a peer address that the cluster map still has for another node. */
   reused_addresses: 8,
+  /** A standby that was promoted as a drill stores nothing in its backup target. */
+  drills: 8,
 } as const satisfies Readonly<Record<string, FeatureLevel>>;
 
 /** Name of a feature in `featureLevels`. */

@@ -46,7 +46,7 @@ export const features: Readonly<Record<string, Feature>> = {
   namespaces: { pattern: /etcd|namespace|^ecosystem\//, gate: ["etcd/ports"] },
   terraform: { pattern: /terraform/, gate: ["ecosystem/terraform"] },
   backups: {
-    pattern: /backup|restore|archive|standby|closed/,
+    pattern: /backup|restore|archive|standby|closed|drill/,
     gate: ["e2e/closed", "e2e/continuous-backup", "e2e/restore"],
   },
   access: { pattern: /^security\/|access|audit|token|tls|certificate/, gate: ["e2e/access"] },

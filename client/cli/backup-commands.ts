@@ -77,6 +77,7 @@ export const backupCommands = [
     options: {
       ...tokenOptions,
       ...revisionOption,
+      "--drill": "only for a test: the source is not told, and this cluster stores no backups",
       "--allow-older": "open it although the target has a newer state after a gap",
       "--without-target": "open it with the state that it has, and read no target",
       ...discardOption,

@@ -1,5 +1,7 @@
 import { resolve } from "node:path";
 import { isManaged } from "../../../cluster/daemon/service-manager.ts";
+import { hasFeature } from "../../../cluster/feature-level.ts";
+import { drillRunPrefix } from "../../../storage/backup/archive/promotion-record.ts";
 import type { BackupKey } from "../../../storage/backup/files/encryption.ts";
 import { openTarget, parseTarget } from "../../../storage/backup/targets/open-target.ts";
 import type { Target } from "../../../storage/backup/targets/target.ts";
@@ -9,6 +11,7 @@ import { sleep } from "../../base/time.ts";
 import { paths, pathWith } from "../../connection/http/wire.ts";
 import { keysOf, targetOf, asExit } from "../backup/arguments.ts";
 import { momentText } from "../backup/moment.ts";
+import { refusal } from "../base/failure.ts";
 import { type Input, UsageError } from "../base/input.ts";
 import { formatOf, note, timeText } from "../base/output.ts";
 import type { Connection } from "../connect/settings.ts";
@@ -86,7 +89,9 @@ export async function promote(input: Input, { caller }: Connection): Promise<voi
     ...restoreQueryOf(input, randomName(), recoversAdministrator ? "" : null),
     dry_run: true,
   };
-  const replicator = new Replicator(optionsOf(input, caller, keys, roles.promotion));
+  const isDrill = input.has("drill");
+  const role = isDrill ? drillRunPrefix : roles.promotion;
+  const replicator = new Replicator(optionsOf(input, caller, keys, role));
   const promotion: Promotion<{ token?: string }> = {
     source: input.has("withoutTarget") ? null : open,
     allowsOlder: input.has("allowOlder"),
@@ -94,7 +99,7 @@ export async function promote(input: Input, { caller }: Connection): Promise<voi
     check: () => post(caller, pathWith(`${paths.restores}/finish`, finishQuery), new Uint8Array(0)),
     onSource: async (source, found) => {
       const ageMs = await source.signAgeMs(found, Date.now());
-      if (ageMs !== null) {
+      if (ageMs !== null && !isDrill) {
         note(
           `Warning: the source has given a sign of life ${timeText(ageMs)} ago. If it still runs, both clusters take writes from now on: stop it. \`flotilla switchover\` avoids that.`,
         );
@@ -102,9 +107,15 @@ export async function promote(input: Input, { caller }: Connection): Promise<voi
     },
     finish: (run, outline) => finishWhole(input, caller, { run, outline }),
   };
-  await pin(caller);
+  const cluster = await pin(caller);
+  if (isDrill && !hasFeature(cluster.feature_level, "drills")) {
+    throw refusal("--drill needs feature level 8: upgrade all nodes of the standby");
+  }
   const advice = "The standby may have begun to open. Run the command again.";
   const { standby, result } = await explainingSignal(advice, () => replicator.promote(promotion));
+  if (isDrill) {
+    note("This is a drill: the source stays open, and this cluster stores no backups.");
+  }
   await conclude(input, {
     document: { taken_at: standby.point_at, ...result },
     sentence: `The cluster serves clients, with the state of ${momentText(Date.parse(standby.point_at))}.`,

@@ -4,11 +4,17 @@
  * it waits until the other command gives up or is silent. It never displaces a running promotion.
  */
 
+import { drillRunPrefix } from "../../../storage/backup/archive/promotion-record.ts";
 import type { PreparedStep } from "./source.ts";
 import { isWhole, type Standby } from "./standby-client.ts";
 
 /** The beginnings of the names of runs. Any replicator takes a standby that is `free`. */
 export const roles = { replicator: "follow-", promotion: "promote-", free: "free-" } as const;
+
+/** Returns whether a run, or the name of a command, belongs to `flotilla promote --drill`. */
+export function isDrill(run: string | undefined): boolean {
+  return run?.startsWith(drillRunPrefix) === true;
+}
 
 /** Time after which a replicator takes a silent promotion or replicator for dead. */
 const silenceMs = 20_000;

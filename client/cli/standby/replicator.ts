@@ -14,6 +14,7 @@ import { FlotillaError, hasCode } from "../../base/errors.ts";
 import { describeFailure, Exit, exitCodes, isUnchanged, refusal } from "../base/failure.ts";
 import {
   contentOf,
+  isDrill,
   isOwn,
   nextAction,
   type ReplicatorPhase,
@@ -366,13 +367,20 @@ export class Replicator {
     if (found === null) {
       throw refusal("this cluster is no standby; see `flotilla restore TARGET --follow`");
     }
+    // A promotion stores its record before it begins to open the standby.
+    const hasRecord = !found.needs_records && !isDrill(found.run);
+    const wantsRecord = !isDrill(this.#options.name);
+    const owesRecord = wantsRecord && !hasRecord;
+    if (hasRecord && !wantsRecord) {
+      throw refusal("a promotion has begun, and is no drill: run `flotilla promote` again");
+    }
     const record: { withdraw?: () => Promise<void> } = {};
     try {
       if (client.hasSteps) {
         await promotion.check();
       }
-      const source =
-        found.needs_records || !found.has_users ? await this.#sourceOf(found, promotion) : null;
+      const needsSource = found.needs_records || !found.has_users || owesRecord;
+      const source = needsSource ? await this.#sourceOf(found, promotion) : null;
       if (source !== null) {
         await promotion.onSource?.(source, found);
       }
@@ -390,8 +398,7 @@ export class Replicator {
           source === null || standby.has_users ? null : await source.outlineAt(standby);
         const { run, clusterId } = client;
         const closing = await promotion.confirm?.(run);
-        // A run that has begun to open the standby has already stored the record.
-        if (standby.needs_records) {
+        if (owesRecord) {
           const opening = { run, clusterId, standby: { ...standby, target: found.target }, source };
           record.withdraw = await storeRecord(opening, this.#options.note, closing);
         }
@@ -487,9 +494,10 @@ function stateText(standby: Standby | null): string {
     return "The cluster is no standby any more; see `flotilla status`.";
   }
   const { chain, applied, applying } = standby;
+  const command = isDrill(standby.run) ? "flotilla promote --drill" : "flotilla promote";
   const part = "The standby is closed, and not whole: it has only a part of";
   return {
-    opening: "The standby has begun to open: run `flotilla promote` again.",
+    opening: `The standby has begun to open: run \`${command}\` again.`,
     whole: `The standby is closed, and has the whole state of ${standby.point_at}.`,
     partial: `${part} the segments ${applied + 1} to ${applying} of ${chain}.`,
     unknown: `${part} the state at ${chain}/${applying}.`,

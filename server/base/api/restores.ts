@@ -1,8 +1,10 @@
+import { drillRunPrefix } from "../../../storage/backup/archive/promotion-record.ts";
 import type { BackupRecord } from "../../../storage/backup/records/records.ts";
 import {
   awaitsRestore,
   type ContentsItem,
   hasRecords,
+  isPromoted,
   type RestoreMark,
   type StandbyProgress,
 } from "../../../storage/commands/restore-commands.ts";
@@ -195,6 +197,14 @@ export function placeOf(mark: RestoreMark | null): StandbyProgress | null {
     return { ...mark.standby, applied: 0 };
   }
   return (hasRecords(mark) && mark.standby) || null;
+}
+
+/**
+ * Returns whether the cluster was promoted as a drill. It must store nothing in its backup target,
+ * which its source may share: a record would close the source, and backups would rival its own.
+ */
+export function isDrill(mark: RestoreMark | null): boolean {
+  return isPromoted(mark) && mark?.run.startsWith(drillRunPrefix) === true;
 }
 
 /** Returns whether a recovery keeps the restored keys closed, because their users are missing. */

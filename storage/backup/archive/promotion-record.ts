@@ -58,6 +58,9 @@ export interface LastSignOfLife extends BranchSignOfLife {
   readonly featureLevel: number;
 }
 
+/** The beginning of the runs of a promotion that is a drill, and leaves no record. */
+export const drillRunPrefix = "promote-drill.";
+
 const formatName = "flotilla-promotion";
 const bytesMax = 4096;
 /** Maximum number of promotion files of one cluster. Every check reads all of them. */

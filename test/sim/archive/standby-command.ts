@@ -40,6 +40,8 @@ export type PromoteOptions = Partial<
   Record<"withoutTarget" | "allowsOlder" | "keepsTokens" | "recoversAdministrator", boolean> & {
     cluster: string;
     discard: string;
+    /** The beginning of the names of its runs. */
+    role: string;
     /** The number of the closure, in a switchover. */
     closing: number;
   }
@@ -90,7 +92,7 @@ export class StandbyCommand {
       confirm: () => Promise.resolve(options.closing ?? 0),
       finish: (run, outline) => post(this.#caller, `${path}&run=${run}`, outline),
     };
-    return (await this.#replicator(roles.promotion).promote(promotion)).standby;
+    return (await this.#replicator(options.role ?? roles.promotion).promote(promotion)).standby;
   }
 
   #source(cluster?: string, discard?: string): StandbySource {

@@ -10,6 +10,7 @@ import {
   segmentManifest,
   writeSignOfLife,
 } from "../../../storage/backup/archive/chains.ts";
+import { drillRunPrefix } from "../../../storage/backup/archive/promotion-record.ts";
 import type { BackupKey } from "../../../storage/backup/files/encryption.ts";
 import type { Lineage } from "../../../storage/backup/files/lineage.ts";
 import type { Manifest } from "../../../storage/backup/files/manifest.ts";
@@ -260,6 +261,34 @@ test("a promotion that is refused or killed leaves the follower running", async 
   await cluster.pass(1000);
   assert.match(replicator.failure ?? "", /no standby any more/);
 });
+
+for (const beginsAsDrill of [true, false]) {
+  const name = beginsAsDrill
+    ? "a promotion that completes a drill stores its record"
+    : "a drill does not complete a promotion, which has stored its record";
+  test(name, async () => {
+    const { scene, cluster, origin } = await Scene.start(start);
+    const drill = { role: drillRunPrefix };
+    const hasRecord = async () => {
+      const listing = await origin.target.list(new AbortController().signal);
+      return listing?.files.some((file) => file.startsWith("promotion-"));
+    };
+    const { restorer } = cluster.node("n1");
+    const first = scene.command();
+    void first.promote(beginsAsDrill ? drill : {});
+    await cluster.until(() => restorer.mark?.phase === "opening", 9000);
+    first.kill();
+    cluster.machine("n1").end("killed");
+    await cluster.machine("n1").start();
+    await cluster.pass(5000);
+    assert.equal(await hasRecord(), !beginsAsDrill);
+    if (!beginsAsDrill) {
+      assert.match(await scene.refusal(drill), /is no drill/);
+    }
+    await scene.promotes();
+    assert.equal(await hasRecord(), true);
+  });
+}
 
 test("a standby keeps login rules and limits, and forgets those that were removed", async () => {
   const { scene, cluster } = await Scene.start(start);

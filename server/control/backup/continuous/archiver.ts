@@ -10,6 +10,7 @@ import { jumpMs } from "../../../../storage/backup/files/lineage.ts";
 import { branchIn } from "../../../../storage/commands/backup-ledger.ts";
 import { awaitsFinal, isReplaced, isShut } from "../../../../storage/commands/closure.ts";
 import { isRestoring } from "../../../../storage/commands/restore-commands.ts";
+import { isDrill } from "../../../base/api/restores.ts";
 import type {
   ArchiveMarks,
   ContinuousBackup,
@@ -108,7 +109,8 @@ export class Archiver implements ContinuousBackup {
 
   /** The settings of this node, or else of another. Null if continuous backup is off. */
   get #settings(): ArchiverRecord | null {
-    return this.#own ?? this.#core.meta.newestMap?.archivers?.[0] ?? null;
+    const { restore, newestMap } = this.#core.meta;
+    return isDrill(restore) ? null : (this.#own ?? newestMap?.archivers?.[0] ?? null);
   }
 
   readonly #isWriter = (): boolean =>

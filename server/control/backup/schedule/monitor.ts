@@ -17,8 +17,13 @@ import { notStarted, ServiceError } from "../../../base/api/errors.ts";
 import type { ClusterEvent } from "../../../base/api/events.ts";
 import type { Config } from "../../../base/config/config.ts";
 import { metaShard } from "../../../../cluster/types.ts";
-import { isRestoring, restoredRevisionOf } from "../../../../storage/commands/restore-commands.ts";
+import {
+  isRestoring,
+  type RestoreMark,
+  restoredRevisionOf,
+} from "../../../../storage/commands/restore-commands.ts";
 import type { BackupSource } from "../../../base/api/operations.ts";
+import { isDrill } from "../../../base/api/restores.ts";
 import type { NodeCore } from "../../../routing/node-core.ts";
 import { LedgerObserver, type LedgerObserverOptions } from "./ledger-observer.ts";
 import { Schedule, type ScheduleOptions } from "./schedule.ts";
@@ -65,7 +70,7 @@ export function backupMonitorOf(
       leaderOf(metaShard) !== null &&
       Boolean(replicas.multiRaft.replica(metaShard)?.raft.leader) &&
       localReads.keepsUp(metaShard),
-    obstacle: () => (isRestoring(meta.restore) ? "a restore is not complete" : null),
+    obstacle: () => obstacleIn(meta.restore),
     restoredRevision: () => restoredRevisionOf(meta.restore),
     isWritten: () =>
       [...replicas.multiRaft.replicas()].some(
@@ -75,6 +80,13 @@ export function backupMonitorOf(
     take: (signal) => backups.take(signal),
     propose: meta.propose,
   });
+}
+
+function obstacleIn(mark: RestoreMark | null): string | null {
+  if (isDrill(mark)) {
+    return "this cluster is a drill, and stores no backups";
+  }
+  return isRestoring(mark) ? "a restore is not complete" : null;
 }
 
 const upgradeFirst = "backups need feature level 3: upgrade all nodes first, see docs/upgrade.md";

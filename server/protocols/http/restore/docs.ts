@@ -85,7 +85,9 @@ const namespaceLoad = {
 export function restoreForms(config: Config) {
   const load = {
     ...commonParameters(config),
-    run: nameParameter("A random name, which all requests of one attempt share."),
+    run: nameParameter(
+      "A random name, which all requests of one attempt share. From feature level 8 on, a standby that is opened by a run with the prefix `promote-drill.` is a drill, and stores nothing in its backup target.",
+    ),
   };
   const finish = {
     ...load,
