@@ -1,15 +1,10 @@
+import { durationMsOf } from "../../cluster/documents/duration.ts";
 import { afterRealTime, hasRealTime, realNow } from "./real-time.ts";
 
-/** A duration: a number of milliseconds, or text such as `500ms`, `30s`, `5m`, `1h` or `7d`. */
-export type Duration = number | `${number}${"ms" | "s" | "m" | "h" | "d"}`;
+type Unit = "ms" | "s" | "m" | "h" | "d";
 
-const units: Readonly<Record<string, number>> = {
-  ms: 1,
-  s: 1000,
-  m: 60_000,
-  h: 3_600_000,
-  d: 86_400_000,
-};
+/** A number of milliseconds, or text such as `500ms`, `30s`, `5m`, `1.5h`, `1h30m` or `7d`. */
+export type Duration = number | `${number}${Unit}` | `${number}${Unit}${string}${Unit}`;
 
 /** Longest time that a timer of JavaScript can measure. */
 const timerMsMax = 2 ** 31 - 1;
@@ -19,12 +14,11 @@ export function milliseconds(duration: Duration): number {
   if (typeof duration === "number" && duration >= 0) {
     return duration;
   }
-  const match = /^(\d+(?:\.\d+)?)(ms|s|m|h|d)$/.exec(String(duration));
-  const unit = units[match?.[2] ?? ""];
-  if (match === null || unit === undefined) {
+  const ms = durationMsOf(String(duration));
+  if (ms === null) {
     throw new RangeError(`${duration} is not a duration: write 500ms, 30s, 5m, 1h or 7d`);
   }
-  return Number(match[1]) * unit;
+  return ms;
 }
 
 /** A timer that can be cancelled. */

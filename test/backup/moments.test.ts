@@ -19,6 +19,7 @@ test("a moment is local time, unless it has a zone", () => {
     "10:41": "2026-03-03T09:41:00.000Z",
     "12:01": "2026-03-02T11:01:00.000Z",
     "15m ago": "2026-03-03T10:45:00.000Z",
+    "1.5h ago": "2026-03-03T09:30:00.000Z",
     "1h30m ago": "2026-03-03T09:30:00.000Z",
   };
   assert.deepEqual(Object.keys(moments).map(parsed), Object.values(moments));

@@ -3,7 +3,7 @@ import { UsageError } from "../base/input.ts";
 import { localZone } from "./zone.ts";
 
 const dayMs = 86_400_000;
-const agoPattern = /^((?:\d{1,9} ?[smhd] ?)+) ?ago$/i;
+const agoPattern = /^((?:\d{1,9}(?:\.\d+)? ?[smhd] ?)+) ?ago$/i;
 const timePattern =
   /^(?:(\d{4}-\d\d-\d\d)[ T])?(\d\d?):(\d\d)(?::(\d\d)(?:[.,](\d{1,9}))?)? ?(Z|UTC|[+-][01]\d:?[0-5]\d)?$/i;
 const forms = {
@@ -23,9 +23,9 @@ export function parseMoment(
 ): number {
   const ago = agoPattern.exec(text.trim())?.[1]?.toLowerCase();
   if (ago !== undefined && which === "last") {
-    const parts = ago.replaceAll(" ", "").match(/\d+\w/g) ?? [];
+    const parts = ago.replaceAll(" ", "").match(/[\d.]+\w/g) ?? [];
     const ms = parts.reduce((sum, part) => sum + milliseconds(part as Duration), 0);
-    return Math.max(0, nowMs - ms);
+    return Math.max(0, nowMs - Math.ceil(ms));
   }
   const [, date, hour, minute, second = "00", part = "", zone] =
     timePattern.exec(text.trim()) ?? [];

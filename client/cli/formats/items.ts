@@ -5,7 +5,7 @@ import {
   jobOfJson,
   type JobJson,
 } from "../../../storage/backup/records/job-json.ts";
-import { milliseconds, type Duration } from "../../base/time.ts";
+import { durationMsOf } from "../../../cluster/documents/duration.ts";
 import type { LargeValue } from "../../base/values.ts";
 import { Exit, exitCodes } from "../base/failure.ts";
 import { FileError } from "../base/text-file.ts";
@@ -200,8 +200,7 @@ export class FileLine {
   }
 
   #durationMs(ttl: unknown): number {
-    const isDuration = typeof ttl === "string" && /^\d+(\.\d+)?(ms|s|m|h|d)$/.test(ttl);
-    const ms = isDuration ? Math.ceil(milliseconds(ttl as Duration)) : 0;
+    const ms = typeof ttl === "string" ? Math.ceil(durationMsOf(ttl) ?? 0) : 0;
     if (ms < 1 || ms > ttlMsMax) {
       throw this.error(
         `"ttl" must be a duration from 1ms to 3650d, such as 30s, not ${quoted(ttl)}`,

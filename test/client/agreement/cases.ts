@@ -313,6 +313,8 @@ const values: Cases = {
   },
   "a timeout in milliseconds": variable("TIMEOUT", "45000ms", { timeoutMs: 45_000 }),
   "a timeout with a fraction": variable("TIMEOUT", "1.5m", { timeoutMs: 90_000 }),
+  "a timeout in two parts": variable("TIMEOUT", "1m30s", { timeoutMs: 90_000 }),
+  "a timeout whose second part lacks its unit": wrongTimeout("1m30"),
   "a timeout in days": variable("TIMEOUT", "1d", { timeoutMs: 86_400_000 }),
   "a timeout without a unit": wrongTimeout("30"),
   "a timeout with CR": wrongTimeout("30s\r"),

@@ -1,3 +1,4 @@
+import { durationSyntax } from "../../../../cluster/documents/duration.ts";
 import type { TtlChange } from "../../../../storage/commands/commands.ts";
 import { parseDuration } from "../../../base/runtime/duration.ts";
 
@@ -5,13 +6,13 @@ import { parseDuration } from "../../../base/runtime/duration.ts";
  * Describes the format of durations, for error messages and docs. The unit is required, so that no
  * client confuses seconds with milliseconds.
  */
-export const durationForm = "a whole number and a unit: 500ms, 30s, 5m, 1h, 7d";
+export const durationForm = "a duration with its unit: 500ms, 30s, 5m, 1.5h, 1h30m, 7d";
 
 /** Pattern of durations, for schemas. */
-export const durationPattern = "^[0-9]{1,12}(ms|s|m|h|d)$";
+export const durationPattern = `^${durationSyntax}$`;
 
 /** Pattern of the time to live that a write gives to a key. */
-export const ttlPattern = "^(keep|none|group:[\\s\\S]+|(new:)?[0-9]{1,12}(ms|s|m|h|d))$";
+export const ttlPattern = `^(keep|none|group:[\\s\\S]+|(new:)?${durationSyntax})$`;
 
 /** The allowed forms of a new time to live, for error messages. */
 export const ttlForm = `${durationForm}; at least 1ms; or new:30s for new keys only, or keep, or none, or group:NAME`;

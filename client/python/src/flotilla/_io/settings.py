@@ -208,9 +208,10 @@ def _local() -> str:
 
 def _timeout() -> float:
     text = os.environ.get("FLOTILLA_TIMEOUT") or "10s"
-    match = re.fullmatch(r"([0-9]+(?:\.[0-9]+)?)(ms|s|m|h|d)", text)
-    if match and float(match[1]) > 0:
-        return float(match[1]) * _UNITS_MS[match[2]] / 1000
+    part = r"([0-9]+(?:\.[0-9]+)?)(ms|s|m|h|d)"
+    ms = sum(float(count) * _UNITS_MS[unit] for count, unit in re.findall(part, text))
+    if re.fullmatch(f"({part}){{1,5}}", text) and ms > 0:
+        return ms / 1000
     message = f"FLOTILLA_TIMEOUT is ignored: {text!r} is not a duration above 0, such as 30s"
     warnings.warn(message, stacklevel=4)
     return 10.0

@@ -59,13 +59,13 @@ export function lengthText(ms) {
  */
 export function parseMoment(text, nowMs) {
   const words = text.trim().toLowerCase();
-  if (/^(\d{1,5} ?[smhd] ?)+ago$/.test(words)) {
-    const parts = [...words.matchAll(/(\d+) ?(\w)/g)].map(
+  if (/^(\d{1,5}(\.\d+)? ?[smhd] ?)+ago$/.test(words)) {
+    const parts = [...words.matchAll(/([\d.]+) ?(\w)/g)].map(
       ([, count, unit]) => Number(count) * unitsMs[/** @type {keyof typeof unitsMs} */ (unit)],
     );
     return Math.max(
       0,
-      parts.reduce((ms, part) => ms - part, nowMs - (nowMs % 1000)),
+      parts.reduce((ms, part) => ms - Math.round(part), nowMs - (nowMs % 1000)),
     );
   }
   const [, date, hour, minute, second = "00", part = "", zone] = timePattern.exec(words) ?? [];
