@@ -440,7 +440,8 @@ export class FlotillaClient implements AsyncDisposable {
   /**
    * Announces several keys that disappear together. `store` must put the keys with the time to live
    * that it receives. The client calls `store` again if the keys have expired, for example while
-   * this machine was asleep. The name and the keys must have the same `{tag}`.
+   * this machine was asleep, or if a key that `store` has written with this client was deleted. The
+   * name and the keys must have the same `{tag}`.
    */
   announceAll(
     name: string,

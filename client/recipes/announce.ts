@@ -1,9 +1,11 @@
 import { afterChange, hasCode, nullOn } from "../base/errors.ts";
 import { after, milliseconds, now, onAbort, type Duration, type Timer } from "../base/time.ts";
 import { encodeValue, keyBytes, type Value } from "../base/values.ts";
+import { recordGroupKeys } from "../calls/keys/group-keys.ts";
 import { putValue } from "../calls/keys/put.ts";
 import { touch } from "../calls/keys/write.ts";
 import { isStreamed } from "../calls/large/source.ts";
+import { peekEntry } from "../calls/shared/read.ts";
 import type { Caller } from "../connection/caller.ts";
 import { groupPath, parseDocument, ttlText } from "../connection/http/wire.ts";
 import { ErrorReporter } from "../connection/transient-errors.ts";
@@ -139,16 +141,18 @@ export async function announceAll(
   };
   /** Earliest time at which the group can expire. */
   let aliveUntilMs = -Infinity;
+  let keys: readonly Uint8Array[] = [];
   const renew = async (): Promise<void> => {
     await caller.endpoints.discover();
     const sentMs = now();
     const { created } = parseDocument((await send("PUT", ttlMs)).body);
     // After `aliveUntilMs`, the group may be new even if `created` is false: an earlier attempt may
     // have created it, and its answer was lost.
-    if (created === true || now() >= aliveUntilMs) {
+    if (created === true || now() >= aliveUntilMs || (await lacksAny(caller, keys, ttlMs / 3))) {
       // If `store` fails, the next renewal calls it again.
       aliveUntilMs = -Infinity;
-      await store(`group:${group}`);
+      const groupTtl = `group:${group}` as const;
+      keys = await recordGroupKeys(caller, groupTtl, () => store(groupTtl));
     }
     aliveUntilMs = sentMs + ttlMs;
   };
@@ -158,4 +162,17 @@ export async function announceAll(
   await keepAlive.remove();
   await renew().catch((error: unknown) => Promise.reject(afterChange(error)));
   return new Announcement(keepAlive);
+}
+
+/**
+ * Returns whether one of the keys is certainly gone. A read that fails must not fail the renewal:
+ * the user may lack the permission to read, or be at its rate limit.
+ */
+async function lacksAny(
+  caller: Caller,
+  keys: readonly Uint8Array[],
+  timeout: number,
+): Promise<boolean> {
+  const reads = await Promise.allSettled(keys.map((key) => peekEntry(caller, key, { timeout })));
+  return reads.some((read) => read.status === "fulfilled" && read.value === null);
 }

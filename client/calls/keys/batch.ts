@@ -8,6 +8,7 @@ import { isWorthRepeating } from "../../connection/failed-attempt.ts";
 import * as wire from "../../connection/http/wire.ts";
 import { loadAll } from "../large/load.ts";
 import type { KeyOptions, LoadOptions } from "../shared/options.ts";
+import { noteWritten } from "./group-keys.ts";
 import { keepingDelaysOf } from "./kept-delays.ts";
 
 /** Maximum number of attempts of a batch. Few are enough, because a node waits for a leader. */
@@ -76,6 +77,9 @@ export async function runBatch(
   const outcomes = operations.map((operation, at) => {
     const result = results[at] ?? {};
     const { code } = result;
+    if (code === undefined) {
+      noteWritten(caller, operation.key, documents[at]?.["ttl"]);
+    }
     const isOpen =
       uncertain.has(at) && typeof code === "string" && !isFinal({ code, problem: result });
     return resultOrError(operation, isOpen ? { ...result, applied: "unknown" } : result);

@@ -14,6 +14,7 @@ import { inMemory, isStreamed, smallBytesMax, sourceOf } from "../large/source.t
 import type { StreamedValue } from "../large/source.ts";
 import { checkSize, upload } from "../large/upload.ts";
 import type { PutOptions } from "../shared/options.ts";
+import { noteWritten } from "./group-keys.ts";
 import { keepingDelays, type KeptDelay } from "./kept-delays.ts";
 
 /** The parts of a write that its key, its value and its options do not determine. */
@@ -74,6 +75,10 @@ export async function putValue(
     options.onProgress?.({ doneBytes: bytes.length, totalBytes: bytes.length });
   }
   const result = wire.putResultOf(key, wire.parseDocument(answer.body));
+  // Only a new job has a name. It is meant to disappear, so no announcement may bring it back.
+  if (extras.name === undefined) {
+    noteWritten(caller, key, options.ttl);
+  }
   if (mayBeUsed && allowEmpty === undefined && !result.created) {
     warnOnce(
       "a stream without bytes has replaced a value, and may have been read before; set allowEmpty to false to refuse such streams, or to true if they are meant",

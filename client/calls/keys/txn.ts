@@ -5,6 +5,7 @@ import { loadAll } from "../large/load.ts";
 import type { KeyOptions, LoadOptions } from "../shared/options.ts";
 import { peekEntry } from "../shared/read.ts";
 import { postJson } from "./batch.ts";
+import { noteWritten } from "./group-keys.ts";
 import { keepingDelaysOf } from "./kept-delays.ts";
 
 /** A client that tries again if a comparison is false, and that the node counts for its key. */
@@ -42,7 +43,9 @@ export async function runTransaction(
   rival?.onCount(Number(document["rivals"] ?? 0));
   const revision = wire.text(document["revision"]);
   const answers = wire.listOf(document["results"]);
-  const operations = (succeeded ? json.success : json.failure).map(wire.operationOf);
+  const applied = succeeded ? json.success : json.failure;
+  const operations = applied.map(wire.operationOf);
+  operations.forEach((each, at) => noteWritten(caller, each.key, applied[at]?.["ttl"]));
   const results = operations.map((each, at) => wire.operationResultOf(each, answers[at] ?? {}));
   const call = { timeout: options.timeout ?? caller.timeoutMs, signal: options.signal };
   // The cluster does not keep long values for a repeated request. Null would claim that there was

@@ -7,6 +7,7 @@ import { answerWith } from "../../connection/failed-attempt.ts";
 import * as wire from "../../connection/http/wire.ts";
 import type { DeleteOptions, KeyOptions } from "../shared/options.ts";
 import { orNull } from "../shared/read.ts";
+import { noteWritten } from "./group-keys.ts";
 
 /** Deletes a key. A missing key and a failed condition both give `deleted: false`. */
 export async function deleteKey(
@@ -33,6 +34,7 @@ export async function increment(
 ): Promise<bigint> {
   const query = { op: "increment", by: String(options.by ?? 1), ...wire.ttlQuery(options.ttl) };
   const answer = await write(caller, key, query, {}, options);
+  noteWritten(caller, key, options.ttl);
   return BigInt(wire.text(wire.parseDocument(answer.body)["value"]));
 }
 
@@ -45,6 +47,7 @@ export async function append(
 ): Promise<{ readonly revision: string }> {
   const query = { op: "append", ...wire.ttlQuery(options.ttl) };
   const answer = await write(caller, key, query, wire.valueBody(value), options);
+  noteWritten(caller, key, options.ttl);
   return { revision: wire.text(wire.parseDocument(answer.body)["revision"]) };
 }
 
