@@ -80,3 +80,12 @@ def test_an_idle_watch_hangs_up_before_the_end_of_its_block(connect, proxy, key)
     with connect(proxy.url).watch(key=key, idle=0.05) as events:
         assert list(events) == []
         until(lambda: has_hung_up(proxy))
+
+
+@pytest.mark.parametrize("kind", [flotilla.Client, flotilla.AsyncClient])
+@pytest.mark.parametrize("method", ["lock", "take", "watch", "download"])
+def test_a_block_that_is_never_entered_warns(kind, method, refusing):
+    client = kind(refusing)
+    with pytest.warns(RuntimeWarning, match=rf"{method}\(\).* `with`") as caught:
+        getattr(client, method)("a/")
+    assert [each.filename for each in caught] == [__file__]

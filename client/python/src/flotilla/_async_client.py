@@ -13,6 +13,7 @@ from ._core import claims, keys, large, multi_key, prefixes, queues, worker
 from ._core import watch as watches
 from ._core.calls import Cluster
 from ._core.operations import Operation
+from ._core.runtime import BlockReminder
 from ._core.steps import Flow, Plan, Upload
 from ._core.values import Duration, Entry, Event, Key
 from ._io.async_work import AsyncWork
@@ -137,6 +138,7 @@ class _Block(claims.ClaimContext, Generic[L]):
 
     def __call__(self, function: Callable[P, Awaitable[T]]) -> Callable[P, Coroutine[Any, Any, T]]:
         """Holds the lock during each call of an `async def`."""
+        self._reminder.dismiss()
         if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
             raise TypeError("a lock cannot decorate a generator: use `async with` in its body")
 
@@ -215,11 +217,20 @@ def _stream(
 ) -> Callable[Concatenate["AsyncClient", P], AbstractAsyncContextManager[T]]:
     """The block begins with the first item. `wrap` gets that item, and the others."""
 
-    async def method(self: "AsyncClient", /, *args: P.args, **kwargs: P.kwargs) -> AsyncIterator[T]:
-        async with aclosing(Items(self._driver, flow(self._cluster, *args, **kwargs))) as items:
-            yield wrap(await anext(items), items)
+    def method(
+        self: "AsyncClient", /, *args: P.args, **kwargs: P.kwargs
+    ) -> AbstractAsyncContextManager[T]:
+        reminder = BlockReminder(f"{flow.__name__}()")
 
-    return functools.wraps(flow)(asynccontextmanager(method))
+        @asynccontextmanager
+        async def block() -> AsyncIterator[T]:
+            reminder.dismiss()
+            async with aclosing(Items(self._driver, flow(self._cluster, *args, **kwargs))) as items:
+                yield wrap(await anext(items), items)
+
+        return block()
+
+    return functools.wraps(flow)(method)
 
 
 def _claim(

@@ -19,6 +19,7 @@ from ._core import claims, keys, large, multi_key, prefixes, queues, worker
 from ._core import watch as watches
 from ._core.calls import Cluster
 from ._core.operations import Operation
+from ._core.runtime import BlockReminder
 from ._core.steps import Flow, Plan, Upload
 from ._core.values import Duration, Entry, Event, Key
 from ._io.blocking import ClaimThread, Items, run
@@ -115,6 +116,7 @@ class _Block(claims.ClaimContext, Generic[L]):
 
     def __call__(self, function: Callable[P, T]) -> Callable[P, T]:
         """Holds the lock during each call of a function."""
+        self._reminder.dismiss()
         mistake = (
             "the lock would be released before the body of a generator or an `async def` runs: "
             "use a `with` block in the body, or AsyncClient for an `async def`"
@@ -211,11 +213,18 @@ def _stream(
 ) -> Callable[Concatenate["Client", P], AbstractContextManager[T]]:
     """The block begins with the first item. `wrap` gets that item, and the others."""
 
-    def method(self: "Client", /, *args: P.args, **kwargs: P.kwargs) -> Iterator[T]:
-        with closing(Items(self._pool, flow(self._cluster, *args, **kwargs))) as items:
-            yield wrap(next(items), items)
+    def method(self: "Client", /, *args: P.args, **kwargs: P.kwargs) -> AbstractContextManager[T]:
+        reminder = BlockReminder(f"{flow.__name__}()")
 
-    return functools.wraps(flow)(contextmanager(method))
+        @contextmanager
+        def block() -> Iterator[T]:
+            reminder.dismiss()
+            with closing(Items(self._pool, flow(self._cluster, *args, **kwargs))) as items:
+                yield wrap(next(items), items)
+
+        return block()
+
+    return functools.wraps(flow)(method)
 
 
 def _claim(

@@ -20,7 +20,7 @@ from .job_code import is_interruption
 from .multi_key import txn
 from .operations import Delete, Operation
 from .outages import Outages, logger
-from .runtime import monotonic, rng, unique_name, warn
+from .runtime import BlockReminder, monotonic, rng, unique_name, warn
 from .steps import Detach, Plan, Sleep
 from .unlocking import LEAVE_SECONDS, TakeOwner, is_gone, leave, leave_later
 from .values import (
@@ -195,8 +195,10 @@ class ClaimContext:
     def __init__(self, plan: Callable[[], Plan[Claim]]):
         self._plan = plan
         self._unused = [plan]
+        self._reminder = BlockReminder("lock() or take()")
 
     def _use(self) -> Plan[Claim]:
+        self._reminder.dismiss()
         try:
             plan = self._unused.pop()
         except IndexError:

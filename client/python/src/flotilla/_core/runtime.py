@@ -24,7 +24,7 @@ def unique_name() -> str:
     return str(uuid.UUID(int=rng.getrandbits(128), version=4))
 
 
-def warn(message: str) -> None:
+def warn(message: str, category: type[Warning] = UserWarning) -> None:
     """Names the line of the program that has called the client."""
     own = os.path.dirname(os.path.dirname(__file__)) + os.sep
     level, frame = 1, sys._getframe()
@@ -32,4 +32,19 @@ def warn(message: str) -> None:
         frame.f_code.co_filename.startswith(own) or frame.f_globals["__name__"] == "contextlib"
     ):
         level, frame = level + 1, frame.f_back
-    warnings.warn(message, stacklevel=level)
+    warnings.warn(message, category, stacklevel=level)
+
+
+class BlockReminder:
+    """Warns if it is dropped before `dismiss`, like a coroutine that nobody has awaited."""
+
+    def __init__(self, method: str):
+        self._method = method
+        self._is_due = True
+
+    def dismiss(self) -> None:
+        self._is_due = False
+
+    def __del__(self) -> None:
+        if self._is_due:
+            warn(f"{self._method} has done nothing: use it in a `with` statement", RuntimeWarning)
