@@ -84,6 +84,7 @@ const keyCommands: readonly (CommandDescription | LocalCommandDescription)[] = [
     usage: "get <key>",
     summary: "print a value",
     options: {
+      "--wait <duration>": "wait this long for a key that does not exist yet, at most 1m",
       "--stale": "accept an older value, which the nearest node can return at once",
       "--max-staleness <time>": "like --stale, but accept no value that is older than this",
       "--key64": "the key is given in base64url, for one that is not UTF-8",

@@ -32,7 +32,8 @@ async function printValue(input: Input, caller: Caller): Promise<void> {
   if (!isJson && input.has("omitLarge")) {
     throw new UsageError("--omit-large needs -o json");
   }
-  const entry = (await peekEntry(caller, key, options)) ?? missing();
+  const wait = input.duration("wait") ?? 0;
+  const entry = (await peekEntry(caller, key, { ...options, wait })) ?? missing();
   if (isJson && (entry.large === undefined || input.has("omitLarge"))) {
     return printJson(entryJson(entry));
   }

@@ -1,6 +1,7 @@
 """Keys, lists, batches and transactions."""
 
 import asyncio
+import threading
 from datetime import timedelta
 
 import pytest
@@ -135,3 +136,13 @@ def test_a_session_read_names_what_a_list_has_shown(connect, client, proxy, key)
     assert [entry.text for entry in reader.list(key)] == ["1"]
     assert reader.get(key, consistency="session").text == "1"
     assert b"".join(proxy.requests).count(b"flotilla-session: ") == 1
+
+
+def test_get_waits_for_a_key(client, observer, key):
+    assert client.get(key, wait=timedelta(milliseconds=20)) is None
+    writer = threading.Timer(0.3, observer.put, (key, "late"))
+    writer.start()
+    try:
+        assert client.get(key, wait=30).value == b"late"
+    finally:
+        writer.join()

@@ -24,6 +24,7 @@ from .values import (
     entry_of_headers,
     key64,
     key_of,
+    seconds,
     ttl_text,
     type_of,
     value_bytes,
@@ -40,12 +41,17 @@ def get(
     key: Key,
     *,
     consistency: Consistency | None = None,
+    wait: Duration = 0,
     timeout: Duration | None = None,
 ) -> Plan[Entry | None]:
-    """Returns the entry, or None if there is no such key. Use `download` above 64 MiB."""
+    """Returns the entry, or None if there is no such key. Use `download` above 64 MiB.
+
+    `wait` is the time to wait for a key that does not exist yet, at most one minute.
+    """
     query = {"key64": key64(key), "consistency": consistency_text(consistency)}
+    request = Request("GET", "/v1/kv", query, wait=seconds(wait))
     try:
-        answer = yield from call(cluster, Request("GET", "/v1/kv", query), timeout)
+        answer = yield from call(cluster, request, timeout)
     except NotFoundError:
         return None
     entry = entry_of_headers(key, answer.headers, answer.body)
