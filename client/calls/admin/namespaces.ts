@@ -23,6 +23,9 @@ export interface NamespaceInfo extends Omit<CamelCased<typeof namespaceSchema>, 
   readonly historyMs: number;
 }
 
+/** The longest time for which a node delays a deletion, while continuous backup catches up. */
+const archiveMs = 10_000;
+
 /** Manages the namespaces that etcd clients use. All methods need the permission `admin`. */
 export class NamespaceAdmin {
   readonly #caller: Caller;
@@ -66,7 +69,8 @@ export async function deleteNamespace(
   name: string,
   options: CallOptions = {},
 ): Promise<{ readonly deleted: boolean; readonly unarchived?: string }> {
-  const answer = await send(caller, { method: "DELETE", path: pathOf(name) }, options);
+  const request = { method: "DELETE", path: pathOf(name), waitMs: archiveMs } as const;
+  const answer = await send(caller, request, options);
   const { deleted, unarchived } = wire.parseDocument(answer.body);
   return {
     deleted: deleted === true || answer.followsLostAnswer === true,
