@@ -15,7 +15,13 @@ import { Combiner } from "./combining/combiner.ts";
 import { NodeLimiters, type Permit, type PermitRequest } from "./combining/limiter.ts";
 import { Credentials } from "./credentials.ts";
 import { DirectRequests } from "./direct-requests.ts";
-import { failureOf, notJoined, unanswered, type FailedAttempt } from "./failed-attempt.ts";
+import {
+  failureOf,
+  foreignPage,
+  notJoined,
+  unanswered,
+  type FailedAttempt,
+} from "./failed-attempt.ts";
 import { answerNames, headerNames, jsonBody, parseDocument, type Document } from "./http/wire.ts";
 import type { Endpoint } from "./nodes/endpoint.ts";
 import { Endpoints } from "./nodes/endpoints.ts";
@@ -123,6 +129,8 @@ export interface ApiAnswer {
  * twice the limit of the previous attempt.
  */
 const attemptMsMin = 2000;
+/** A shorter call has no time for two addresses, so its first attempt may take all of it. */
+const sharedTimeoutMsMin = 500;
 /**
  * The client starts no further attempt in the last 500 ms of a call, or in the last quarter if that
  * is shorter. If a later attempt got no answer in time, the client would not know whether the write
@@ -214,7 +222,7 @@ export class Caller {
    * the most informative of all attempts.
    */
   async call(request: ApiRequest, options: WriteOptions = {}): Promise<ApiAnswer> {
-    const { deadlineMs, lastStartMs } = timesOf(request, options.timeout ?? this.#timeout);
+    const { deadlineMs, lastStartMs, shareMs } = timesOf(request, options.timeout ?? this.#timeout);
     const isWrite = request.kind === "write";
     const idempotencyKey = isWrite ? idempotencyKeyOf(request, options) : null;
     const closing = request.priority === "clean-up" ? new AbortController().signal : this.closing;
@@ -252,7 +260,9 @@ export class Caller {
       }
       hasKey = isWrite && this.#mayHaveKey(options, isUnknown);
       const name = hasKey ? idempotencyKey : null;
-      const how = { signal, closing, mayCombine, idempotencyKey: name, deadlineMs, attempt };
+      const mayMoveOn = this.endpoints.hasSeveral && !request.isAhead && (!isWrite || hasKey);
+      const limitMs = limitMsOf(request, attempt, mayMoveOn ? shareMs : Infinity);
+      const how = { signal, closing, mayCombine, idempotencyKey: name, deadlineMs, limitMs };
       const rest = failure === null || waitEndMs === null ? request : restOf(request, waitEndMs);
       const outcome = await this.#attempt(permit, rest, how);
       if (outcome === null) {
@@ -312,8 +322,8 @@ export class Caller {
       readonly idempotencyKey: string | null;
       /** The end of the whole call. */
       readonly deadlineMs: number;
-      /** Number of earlier attempts. */
-      readonly attempt: number;
+      /** The time limit of this attempt. */
+      readonly limitMs: number;
       readonly mayCombine: boolean;
     },
   ): Promise<ApiAnswer | FailedAttempt | null> {
@@ -327,7 +337,7 @@ export class Caller {
       const signals = signal ? [signal, closing] : [closing];
       const identity = await this.credentials.headers(signals, how.deadlineMs);
       const startMs = now();
-      const deadlineMs = Math.min(how.deadlineMs, startMs + limitMsOf(request, how.attempt));
+      const deadlineMs = Math.min(how.deadlineMs, startMs + how.limitMs);
       const mayTakeLong = (request.waitMs ?? 0) > 0;
       const attempt = {
         url,
@@ -355,9 +365,10 @@ export class Caller {
         return this.#recordRefusal(endpoint, notJoined(url));
       }
       if (answer.status < 300) {
-        return { url, body: answer.body, header: (name) => answer.header(name) };
+        const header = (name: string) => answer.header(name);
+        return foreignPage(url, answer) ?? { url, body: answer.body, header };
       }
-      const failed = this.#recordRefusal(endpoint, failureOf(answer, answer.body));
+      const failed = this.#recordRefusal(endpoint, failureOf(url, answer, answer.body));
       return await this.credentials.retryIfRenewed(failed, identity, signals, how.deadlineMs);
     } catch (error) {
       // The reason of `closing` ends requests that were sent.
@@ -407,13 +418,17 @@ export class Caller {
   }
 }
 
-/** Returns the end of a call that begins now, and the last start of an attempt. */
+/**
+ * Returns the end of a call that begins now, the last start of an attempt, and the share of the
+ * first attempt. A third leaves room for a second attempt of twice its length.
+ */
 function timesOf({ waitMs = 0 }: ApiRequest, timeout: Duration) {
   const timeoutMs = milliseconds(timeout);
   const deadlineMs = now() + waitMs + timeoutMs;
   const lastStartMs = (answerMs: number): number =>
     deadlineMs - Math.min(Math.max(answerMsMin, 2 * answerMs), answerShareMax * timeoutMs);
-  return { deadlineMs, lastStartMs };
+  const shareMs = timeoutMs < sharedTimeoutMsMin ? Infinity : timeoutMs / 3;
+  return { deadlineMs, lastStartMs, shareMs };
 }
 
 /** A repeated request waits only for the rest of its time. Otherwise, the call would time out. */
@@ -426,8 +441,9 @@ function idempotencyKeyOf({ name }: ApiRequest, { idempotencyKey }: WriteOptions
   return idempotencyKey ?? name ?? randomName();
 }
 
-function limitMsOf({ waitMs = 0, attemptMs = attemptMsMin }: ApiRequest, attempt: number): number {
-  return Math.min(attemptMs, attemptMsMin) * 2 ** attempt + waitMs;
+function limitMsOf(request: ApiRequest, attempt: number, shareMs: number): number {
+  const { waitMs = 0, attemptMs = attemptMsMin } = request;
+  return Math.min(attemptMs, attemptMsMin, shareMs) * 2 ** attempt + waitMs;
 }
 
 function permitKindOf(

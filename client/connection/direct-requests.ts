@@ -90,7 +90,7 @@ export class DirectRequests {
         this.#credentials.wasAccepted = true;
         return answer;
       }
-      const refusal = failureOf(answer, await answer.bytes());
+      const refusal = failureOf(url, answer, await answer.bytes());
       const { failure, isRetryable } = await this.#credentials.retryIfRenewed(refusal, identity, [
         signal,
       ]);

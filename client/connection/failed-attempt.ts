@@ -57,6 +57,7 @@ export function notJoined(url: string): FailedAttempt {
 
 /** Reads an error answer. Proxies send errors without the document of the API. */
 export function failureOf(
+  url: string,
   answer: Pick<HttpAnswer, "status" | "header">,
   bytes: Uint8Array,
 ): FailedAttempt {
@@ -75,7 +76,7 @@ export function failureOf(
       code: problem === null ? "bad_answer" : text(problem["code"]),
       message:
         problem === null
-          ? proxyRefusal(status, bytes)
+          ? proxyRefusal(url, status, bytes)
           : text(problem["detail"] ?? problem["title"]),
       status,
       problem: problem ?? undefined,
@@ -83,8 +84,19 @@ export function failureOf(
   };
 }
 
+/** Describes a successful answer that is the page of a web server. Null for any other answer. */
+export function foreignPage(url: string, answer: Pick<HttpAnswer, "header">): FailedAttempt | null {
+  const isPage = answer.header("content-type")?.startsWith("text/html") === true;
+  // A value can be a page, too.
+  if (!isPage || answer.header("flotilla-revision") !== null) {
+    return null;
+  }
+  const { code, message } = foreignAnswer(url);
+  return { applied: "unknown", isRetryable: false, retryAfterMs: 0, failure: { code, message } };
+}
+
 /** Explains an answer that does not come from a node. */
-function proxyRefusal(status: number, bytes: Uint8Array): string {
+function proxyRefusal(url: string, status: number, bytes: Uint8Array): string {
   if (status === 413) {
     return "a proxy has refused the request as too large (413): raise its limit, such as client_max_body_size of nginx";
   }
@@ -93,7 +105,7 @@ function proxyRefusal(status: number, bytes: Uint8Array): string {
     status === 400 ? connectionFault(decodeUtf8(bytes.subarray(0, 1024)), settings) : null;
   return fault?.isPermanent === true
     ? `${fault.cause}. ${fault.advice}`
-    : `the answer has the status ${status} and no explanation`;
+    : `the answer from ${url} has the status ${status}, and does not come from a Flotilla node`;
 }
 
 /** Returns the error document in a body, or null if it has none. */

@@ -3,7 +3,7 @@ import { NotDoneError } from "../../base/errors.ts";
 import { now } from "../../base/time.ts";
 import { decodeUtf8, Entry, goneError, keyBytes, type Key } from "../../base/values.ts";
 import type { Caller } from "../../connection/caller.ts";
-import { failureOf, type FailedAttempt } from "../../connection/failed-attempt.ts";
+import { failureOf, foreignPage, type FailedAttempt } from "../../connection/failed-attempt.ts";
 import {
   digestOf,
   extentOf,
@@ -288,8 +288,12 @@ class DownloadReader {
     const header = (name: string): string | null => answer.header(name);
     caller.recordAnswer(attempt.endpoint, { key: keyBytes(this.#key), kind: "read" }, answer);
     if (answer.status >= 300) {
-      const failed = failureOf(answer, await answer.bytes());
+      const failed = failureOf(attempt.endpoint.url, answer, await answer.bytes());
       return caller.credentials.retryIfRenewed(failed, identity, [attempt.signal]);
+    }
+    const page = foreignPage(attempt.endpoint.url, answer);
+    if (page !== null) {
+      return page;
     }
     const extent = extentOf(header);
     if (extent === null) {

@@ -1,7 +1,7 @@
 import { randomName } from "../../base/encoding.ts";
 import { isFinal, NotDoneError, OutcomeUnknownError } from "../../base/errors.ts";
 import type { ApiAnswer, Caller, WriteOptions } from "../../connection/caller.ts";
-import { failureOf, type FailedAttempt } from "../../connection/failed-attempt.ts";
+import { failureOf, foreignPage, type FailedAttempt } from "../../connection/failed-attempt.ts";
 import { digestOf, largeOf } from "../../connection/http/large-headers.ts";
 import { currentNamesOnly, headerNames, parseDocument } from "../../connection/http/wire.ts";
 import type { Transport, UploadBody } from "../../connection/transport/transport.ts";
@@ -95,8 +95,8 @@ async function send(
     const bytes = await answer.bytes();
     caller.recordAnswer(endpoint, { key, kind: "write" }, answer);
     return answer.status < 300
-      ? { url, body: bytes, header: (name) => answer.header(name) }
-      : await caller.credentials.retryIfRenewed(failureOf(answer, bytes), identity, [signal]);
+      ? (foreignPage(url, answer) ?? { url, body: bytes, header: (name) => answer.header(name) })
+      : await caller.credentials.retryIfRenewed(failureOf(url, answer, bytes), identity, [signal]);
   } catch (error) {
     return attempt.failureOf(error);
   } finally {

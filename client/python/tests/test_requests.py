@@ -333,3 +333,13 @@ def test_a_watch_has_all_selectors_and_resumes_without_the_state():
     expired = {"code": "unauthenticated", "applied": "no", "retryable": False}
     plan.send(f"event: error\ndata: {json.dumps(expired)}\n\n".encode())
     assert next(plan).url == f"{selectors}&after=2"
+
+
+@pytest.mark.parametrize("status", [200, 404])
+def test_the_error_names_the_address_of_a_foreign_server(status):
+    page = Answer(status, {"content-type": "text/html"}, b"<p>Hello")
+    plans = [keys.get(CLUSTER, "k"), keys.put(CLUSTER, "k", "v")]
+    if status != 200:  # After a success, a stream tries again until its time is over.
+        plans += [large.download(CLUSTER, "k"), watch.watch(CLUSTER, key="k")]
+    for plan in plans:
+        assert "http://node " in str(run(plan, page)[1])

@@ -18,6 +18,8 @@ from .values import Document, Duration, duration_text, key_bytes, seconds
 #: Seconds of silence after which the next node is asked. They double with each round.
 SILENCE_MIN = 3.0
 _SILENCE_MAX = 10.0
+# A shorter call has no time for two addresses, so its first attempt may take all of it.
+_SHARED_TIMEOUT_MIN = 0.5
 _PAUSE_MAX = 0.5
 _UPGRADE_SECONDS = 2.0
 _SENDINGS_MAX = 3
@@ -133,6 +135,9 @@ class Attempts:
         self.deadline = monotonic() + wait + timeout
         # An attempt without time for its answer would turn "not done" into "unknown".
         self._last_start = self.deadline - min(0.5, timeout / 4)
+        # A third leaves room for a second attempt of twice its length.
+        is_shared = len(self._cluster.urls) > 1 and timeout >= _SHARED_TIMEOUT_MIN
+        self._share = timeout / 3 if is_shared else float("inf")
         self._failures = self._tls_failures = self._unanswered = self._limited = 0
         self._full_rounds = 0
         self._was_full = False
@@ -157,6 +162,7 @@ class Attempts:
 
     def silence(self, first: float, wait: float = 0) -> float:
         """Returns the seconds for which the next node may be silent, beyond `wait`."""
+        first = min(first, self._share)
         # A short limit grows with each attempt, because the cluster may only be slow.
         steps = self._unanswered // (1 if first < SILENCE_MIN else len(self._cluster.urls))
         left = self.deadline - monotonic() - wait
@@ -259,12 +265,13 @@ def call(cluster: Cluster, request: Request, timeout: Duration | None = None) ->
     sendings = 0
     while True:
         outcome = yield attempt()
+        url = attempts.url
         if isinstance(outcome, Answer):
             cluster.has_answered = True
             cluster.session.add(outcome.headers)
             if outcome.is_of_closed_cluster and outcome.status < 500:
                 attempts.move_on()
-        failure = failure_of(outcome) or _unless_from_node(outcome, request)
+        failure = failure_of(outcome, url) or _unless_from_node(outcome, request, url)
         if failure is None or failure.code in ("queue_empty", "locked"):
             cluster.was_accepted = True
         if failure is None:
@@ -310,8 +317,8 @@ def target(path: str, query: Collection[tuple[str, str | bytes | int | None]]) -
     return f"{path}?{'&'.join(pairs)}"
 
 
-def failure_of(outcome: Answer | Failure) -> Failure | None:
-    """Returns None for a successful answer."""
+def failure_of(outcome: Answer | Failure, url: str) -> Failure | None:
+    """Returns None for a successful answer. `url` is the address that was asked."""
     if isinstance(outcome, Failure):
         return outcome
     status = outcome.status
@@ -325,14 +332,14 @@ def failure_of(outcome: Answer | Failure) -> Failure | None:
     after = outcome.headers.get("retry-after", "")
     return Failure(
         "bad_answer",
-        f"the answer has the status {status} and no explanation",
+        f"the answer from {url} has the status {status}, and does not come from a Flotilla node",
         unknown,
         retryable=(unknown and status != 507) or status == 429,
         retry_after=int(after) if after.isdecimal() else 0,
     )
 
 
-def _unless_from_node(answer: Answer, request: Request) -> Failure | None:
+def _unless_from_node(answer: Answer, request: Request, url: str) -> Failure | None:
     is_value = request.method == "GET" and "flotilla-revision" in answer.headers
     is_json = answer.headers.get("content-type", "").startswith("application/json")
     if is_json and request.members:
@@ -340,7 +347,8 @@ def _unless_from_node(answer: Answer, request: Request) -> Failure | None:
         is_json = all(name in document for name in request.members)
     if is_value or is_json:
         return None
-    return Failure("bad_answer", "the answer does not come from a node of Flotilla", unknown=True)
+    message = f"the answer from {url} does not come from a Flotilla node"
+    return Failure("bad_answer", message, unknown=True)
 
 
 def _document(answer: Answer) -> Document | None:

@@ -77,7 +77,7 @@ def download(
         silence = attempts.silence(SILENCE_MIN)
         url = attempts.url + path
         outcome = yield Send("GET", url, headers, None, silence, monotonic() + silence, stream=True)
-        failure = failure_of(outcome) or _mismatch(outcome, done)
+        failure = failure_of(outcome, attempts.url) or _mismatch(outcome, done, attempts.url)
         if failure is None and entry is None:
             cluster.session.add(outcome.headers)
             entry = entry_of_headers(name, outcome.headers, None)
@@ -111,9 +111,11 @@ def check_whole(missing: int) -> None:
         raise NotDoneError(message, "closed")
 
 
-def _mismatch(answer: Answer, done: int) -> Failure | None:
+def _mismatch(answer: Answer, done: int, url: str) -> Failure | None:
     headers = answer.headers
     fits = done == 0 or headers.get("content-range", "").startswith(f"bytes {done}-")
     if fits and "flotilla-revision" in headers and "content-length" in headers:
         return None
-    return Failure("bad_answer", "the answer lacks the revision, the length or the range")
+    return Failure(
+        "bad_answer", f"the answer from {url} lacks the revision, the length or the range"
+    )

@@ -111,7 +111,7 @@ class _Watch:
             silence = self._attempts.silence(SILENCE_MIN)
             deadline = monotonic() + silence
             outcome = yield Send("GET", url, _LIVENESS, None, silence, deadline, stream=True)
-            failure = self._refusal(failure_of(outcome)) or (
+            failure = self._refusal(failure_of(outcome, self._attempts.url)) or (
                 yield from self._receive("flotilla-liveness" in outcome.headers)
             )
             if failure is None:
