@@ -260,8 +260,7 @@ export class Caller {
       }
       hasKey = isWrite && this.#mayHaveKey(options, isUnknown);
       const name = hasKey ? idempotencyKey : null;
-      const mayMoveOn = this.endpoints.hasSeveral && !request.isAhead && (!isWrite || hasKey);
-      const limitMs = limitMsOf(request, attempt, mayMoveOn ? shareMs : Infinity);
+      const limitMs = limitMsOf(request, attempt, this.#mayMoveOn(request, hasKey), shareMs);
       const how = { signal, closing, mayCombine, idempotencyKey: name, deadlineMs, limitMs };
       const rest = failure === null || waitEndMs === null ? request : restOf(request, waitEndMs);
       const outcome = await this.#attempt(permit, rest, how);
@@ -280,8 +279,7 @@ export class Caller {
       const pauseMs = backoff.pauseAfter(permit.endpoint, attempt, outcome);
       attempt += Number(outcome.failure.code !== "rate_limited");
       failure = outcome.isRetryable ? moreInformative(failure, outcome.failure) : outcome.failure;
-      const mayRetry = !request.isAhead && (!isWrite || hasKey || !isUnknown);
-      if (!outcome.isRetryable || !mayRetry || now() + pauseMs >= lastStartMs(0)) {
+      if (!mayRetry(request, outcome, hasKey || !isUnknown) || now() + pauseMs >= lastStartMs(0)) {
         throw errorOf(failure);
       }
       this.onRetry?.(failure);
@@ -310,6 +308,11 @@ export class Caller {
    */
   #mayHaveKey(options: WriteOptions, isUnknown: boolean): boolean {
     return options.idempotencyKey !== undefined || isUnknown || now() >= this.#keylessUntilMs;
+  }
+
+  /** Returns whether a request could go to another address after an attempt without an answer. */
+  #mayMoveOn({ isAhead, kind }: ApiRequest, hasKey: boolean): boolean {
+    return this.endpoints.hasSeveral && !isAhead && (kind !== "write" || hasKey);
   }
 
   /** Makes one attempt, and releases its permit. Resolves to null like `Combiner.send`. */
@@ -441,9 +444,14 @@ function idempotencyKeyOf({ name }: ApiRequest, { idempotencyKey }: WriteOptions
   return idempotencyKey ?? name ?? randomName();
 }
 
-function limitMsOf(request: ApiRequest, attempt: number, shareMs: number): number {
+function limitMsOf(
+  request: ApiRequest,
+  attempt: number,
+  mayMoveOn: boolean,
+  shareMs: number,
+): number {
   const { waitMs = 0, attemptMs = attemptMsMin } = request;
-  return Math.min(attemptMs, attemptMsMin, shareMs) * 2 ** attempt + waitMs;
+  return Math.min(attemptMs, attemptMsMin, mayMoveOn ? shareMs : Infinity) * 2 ** attempt + waitMs;
 }
 
 function permitKindOf(
@@ -454,6 +462,10 @@ function permitKindOf(
     return "urgent";
   }
   return attempt === 0 ? "first" : "repeated";
+}
+
+function mayRetry(request: ApiRequest, failed: FailedAttempt, isWriteSafe: boolean): boolean {
+  return failed.isRetryable && !request.isAhead && (request.kind !== "write" || isWriteSafe);
 }
 
 function mayChange({ method, kind }: ApiRequest): boolean {

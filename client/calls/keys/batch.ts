@@ -77,15 +77,25 @@ export async function runBatch(
   const outcomes = operations.map((operation, at) => {
     const result = results[at] ?? {};
     const { code } = result;
-    if (code === undefined) {
-      noteWritten(caller, operation.key, documents[at]?.["ttl"]);
-    }
     const isOpen =
       uncertain.has(at) && typeof code === "string" && !isFinal({ code, problem: result });
     return resultOrError(operation, isOpen ? { ...result, applied: "unknown" } : result);
   });
+  noteResults(caller, documents, results);
   await loadAll(caller, outcomes, options);
   return outcomes;
+}
+
+function noteResults(
+  caller: Caller,
+  sent: readonly wire.Document[],
+  results: readonly wire.Document[],
+): void {
+  for (const [at, operation] of sent.entries()) {
+    if (operation["ttl"] !== undefined && results[at]?.["code"] === undefined) {
+      noteWritten(caller, wire.keyOf(operation), operation["ttl"]);
+    }
+  }
 }
 
 /** Returns whether a node runs an operation with this result again when it gets the batch again. */

@@ -338,8 +338,9 @@ def test_a_watch_has_all_selectors_and_resumes_without_the_state():
 @pytest.mark.parametrize("status", [200, 404])
 def test_the_error_names_the_address_of_a_foreign_server(status):
     page = Answer(status, {"content-type": "text/html"}, b"<p>Hello")
-    plans = [keys.get(CLUSTER, "k"), keys.put(CLUSTER, "k", "v")]
-    if status != 200:  # After a success, a stream tries again until its time is over.
-        plans += [large.download(CLUSTER, "k"), watch.watch(CLUSTER, key="k")]
+    hasty = calls.Cluster(["http://node"], 0.01)  # It has no time for a second attempt.
+    plans = [keys.get(hasty, "k"), keys.put(hasty, "k", "v"), large.download(hasty, "k")]
+    if status != 200:  # A watch that has been accepted goes on trying.
+        plans.append(watch.watch(hasty, key="k"))
     for plan in plans:
         assert "http://node " in str(run(plan, page)[1])

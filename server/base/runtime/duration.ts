@@ -1,5 +1,7 @@
 import { durationMsOf } from "../../../cluster/documents/duration.ts";
 
+export { durationSyntax } from "../../../cluster/documents/duration.ts";
+
 /** Maximum duration: ten years. */
 export const durationMaxMs = 3650 * 86_400_000;
 

@@ -1,6 +1,5 @@
-import { durationSyntax } from "../../../../cluster/documents/duration.ts";
 import type { TtlChange } from "../../../../storage/commands/commands.ts";
-import { parseDuration } from "../../../base/runtime/duration.ts";
+import { durationSyntax, parseDuration } from "../../../base/runtime/duration.ts";
 
 /**
  * Describes the format of durations, for error messages and docs. The unit is required, so that no
