@@ -68,7 +68,7 @@ export const rules = {
         id === awaitedBackupId
           ? [
               "The cluster awaits its restore, so no key can be used.",
-              "Run `flotilla restore SOURCE`, or start the follower of a standby. `flotilla restore --abandon` opens the empty cluster.",
+              "Run `flotilla restore SOURCE`, or start the replicator of a standby. `flotilla restore --abandon` opens the empty cluster.",
             ]
           : [
               `The restore of the backup ${id} is not complete, so no key can be used.`,

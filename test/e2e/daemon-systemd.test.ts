@@ -213,7 +213,7 @@ describe("a follower", () => {
 
     // Two services must not take the standby from each other for ever.
     const second = await command(machine, words, managed);
-    await first.notifies(/STATUS=Waiting while another follower.*\n$/);
+    await first.notifies(/STATUS=Waiting while another replicator.*\n$/);
     await second.notifies(/READY=1/);
     second.child.kill("SIGTERM");
     assert.equal(await second.ended, "SIGTERM");

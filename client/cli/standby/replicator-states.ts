@@ -135,10 +135,10 @@ export function reasonToStepAside(
   }
   // A replicator that ended here would be restarted by its service, and displace the other one.
   if (holder === "replicator" && phase !== "starting") {
-    return { type: "yield", reason: "another follower has the standby" };
+    return { type: "yield", reason: "another replicator has the standby" };
   }
   if (holder === "unknown" && phase !== "starting") {
-    const reason = "`flotilla promote` or another follower has taken the standby over";
+    const reason = "`flotilla promote` or another replicator has taken the standby over";
     return { type: "end", reason };
   }
   return null;

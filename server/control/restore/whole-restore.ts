@@ -74,7 +74,7 @@ export class WholeRestore {
       hasFeature(router.table.featureLevel, "standby_steps")
     ) {
       const detail =
-        "this cluster has been promoted, and serves clients; nothing was changed. Stop the service that runs the follower. To make an empty cluster a standby again, add --after-promotion";
+        "this cluster has been promoted, and serves clients; nothing was changed. Stop the service that runs the replicator. To make an empty cluster a standby again, add --after-promotion";
       throw clusterRefuses(detail);
     }
     const reconfiguration = meta.reconfigurations.filter(isActive).find(isRingChange);

@@ -222,8 +222,8 @@ test("a follower with a wrong key or target displaces no other, and a displaced 
   await scene.write(changes);
   await scene.reaches();
   assert.deepEqual([replicator.failure, second.failure, holder()], [undefined, undefined, taker]);
-  assert.match(replicator.notes.join(), /another follower/);
-  assert.doesNotMatch(second.notes.join(), /another follower/);
+  assert.match(replicator.notes.join(), /another replicator/);
+  assert.doesNotMatch(second.notes.join(), /another replicator/);
   second.kill();
   await scene.write({ e: "1" });
   await scene.reaches();

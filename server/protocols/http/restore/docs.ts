@@ -100,7 +100,7 @@ export function restoreForms(config: Config) {
       ...finish,
       ...sizes,
       dry_run: switchParameter("Only check that the restore could begin."),
-      after_promotion: switchParameter("Let a follower close a cluster that has been promoted."),
+      after_promotion: switchParameter("Let a replicator close a cluster that has been promoted."),
     }),
     load: queryForm(load),
     finish: queryForm({ ...finish, dry_run: switchParameter("Only check the users and tokens.") }),
