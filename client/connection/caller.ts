@@ -129,8 +129,6 @@ export interface ApiAnswer {
  * twice the limit of the previous attempt.
  */
 const attemptMsMin = 2000;
-/** A shorter call has no time for two addresses, so its first attempt may take all of it. */
-const sharedTimeoutMsMin = 500;
 /**
  * The client starts no further attempt in the last 500 ms of a call, or in the last quarter if that
  * is shorter. If a later attempt got no answer in time, the client would not know whether the write
@@ -222,7 +220,7 @@ export class Caller {
    * the most informative of all attempts.
    */
   async call(request: ApiRequest, options: WriteOptions = {}): Promise<ApiAnswer> {
-    const { deadlineMs, lastStartMs, shareMs } = timesOf(request, options.timeout ?? this.#timeout);
+    const { deadlineMs, lastStartMs } = timesOf(request, options.timeout ?? this.#timeout);
     const isWrite = request.kind === "write";
     const idempotencyKey = isWrite ? idempotencyKeyOf(request, options) : null;
     const closing = request.priority === "clean-up" ? new AbortController().signal : this.closing;
@@ -260,8 +258,7 @@ export class Caller {
       }
       hasKey = isWrite && this.#mayHaveKey(options, isUnknown);
       const name = hasKey ? idempotencyKey : null;
-      const limitMs = limitMsOf(request, attempt, this.#mayMoveOn(request, hasKey), shareMs);
-      const how = { signal, closing, mayCombine, idempotencyKey: name, deadlineMs, limitMs };
+      const how = { signal, closing, mayCombine, idempotencyKey: name, deadlineMs, attempt };
       const rest = failure === null || waitEndMs === null ? request : restOf(request, waitEndMs);
       const outcome = await this.#attempt(permit, rest, how);
       if (outcome === null) {
@@ -279,7 +276,8 @@ export class Caller {
       const pauseMs = backoff.pauseAfter(permit.endpoint, attempt, outcome);
       attempt += Number(outcome.failure.code !== "rate_limited");
       failure = outcome.isRetryable ? moreInformative(failure, outcome.failure) : outcome.failure;
-      if (!mayRetry(request, outcome, hasKey || !isUnknown) || now() + pauseMs >= lastStartMs(0)) {
+      const mayRetry = !request.isAhead && (!isWrite || hasKey || !isUnknown);
+      if (!outcome.isRetryable || !mayRetry || now() + pauseMs >= lastStartMs(0)) {
         throw errorOf(failure);
       }
       this.onRetry?.(failure);
@@ -310,11 +308,6 @@ export class Caller {
     return options.idempotencyKey !== undefined || isUnknown || now() >= this.#keylessUntilMs;
   }
 
-  /** Returns whether a request could go to another address after an attempt without an answer. */
-  #mayMoveOn({ isAhead, kind }: ApiRequest, hasKey: boolean): boolean {
-    return this.endpoints.hasSeveral && !isAhead && (kind !== "write" || hasKey);
-  }
-
   /** Makes one attempt, and releases its permit. Resolves to null like `Combiner.send`. */
   async #attempt(
     { endpoint, limiter, release }: Permit,
@@ -325,8 +318,8 @@ export class Caller {
       readonly idempotencyKey: string | null;
       /** The end of the whole call. */
       readonly deadlineMs: number;
-      /** The time limit of this attempt. */
-      readonly limitMs: number;
+      /** Number of earlier attempts. */
+      readonly attempt: number;
       readonly mayCombine: boolean;
     },
   ): Promise<ApiAnswer | FailedAttempt | null> {
@@ -340,7 +333,7 @@ export class Caller {
       const signals = signal ? [signal, closing] : [closing];
       const identity = await this.credentials.headers(signals, how.deadlineMs);
       const startMs = now();
-      const deadlineMs = Math.min(how.deadlineMs, startMs + how.limitMs);
+      const deadlineMs = Math.min(how.deadlineMs, startMs + limitMsOf(request, how.attempt));
       const mayTakeLong = (request.waitMs ?? 0) > 0;
       const attempt = {
         url,
@@ -421,17 +414,13 @@ export class Caller {
   }
 }
 
-/**
- * Returns the end of a call that begins now, the last start of an attempt, and the share of the
- * first attempt. A third leaves room for a second attempt of twice its length.
- */
+/** Returns the end of a call that begins now, and the last start of an attempt. */
 function timesOf({ waitMs = 0 }: ApiRequest, timeout: Duration) {
   const timeoutMs = milliseconds(timeout);
   const deadlineMs = now() + waitMs + timeoutMs;
   const lastStartMs = (answerMs: number): number =>
     deadlineMs - Math.min(Math.max(answerMsMin, 2 * answerMs), answerShareMax * timeoutMs);
-  const shareMs = timeoutMs < sharedTimeoutMsMin ? Infinity : timeoutMs / 3;
-  return { deadlineMs, lastStartMs, shareMs };
+  return { deadlineMs, lastStartMs };
 }
 
 /** A repeated request waits only for the rest of its time. Otherwise, the call would time out. */
@@ -444,14 +433,8 @@ function idempotencyKeyOf({ name }: ApiRequest, { idempotencyKey }: WriteOptions
   return idempotencyKey ?? name ?? randomName();
 }
 
-function limitMsOf(
-  request: ApiRequest,
-  attempt: number,
-  mayMoveOn: boolean,
-  shareMs: number,
-): number {
-  const { waitMs = 0, attemptMs = attemptMsMin } = request;
-  return Math.min(attemptMs, attemptMsMin, mayMoveOn ? shareMs : Infinity) * 2 ** attempt + waitMs;
+function limitMsOf({ waitMs = 0, attemptMs = attemptMsMin }: ApiRequest, attempt: number): number {
+  return Math.min(attemptMs, attemptMsMin) * 2 ** attempt + waitMs;
 }
 
 function permitKindOf(
@@ -462,10 +445,6 @@ function permitKindOf(
     return "urgent";
   }
   return attempt === 0 ? "first" : "repeated";
-}
-
-function mayRetry(request: ApiRequest, failed: FailedAttempt, isWriteSafe: boolean): boolean {
-  return failed.isRetryable && !request.isAhead && (request.kind !== "write" || isWriteSafe);
 }
 
 function mayChange({ method, kind }: ApiRequest): boolean {

@@ -5,10 +5,9 @@ import { test, type TestContext } from "node:test";
 import { Flotilla } from "../../client/index.ts";
 import { startServer } from "../server/support.ts";
 import { flotillaWith } from "../support/command.ts";
-import { limits } from "../support/limits.ts";
 import { listen } from "../support/sockets.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
-import { answers, isSilent, refuses, startScriptedNode, type Step } from "./scripted-node.ts";
+import { answers, isSilent, startScriptedNode, type Step } from "./scripted-node.ts";
 
 const calls: Readonly<Record<string, (client: Flotilla) => Promise<unknown>>> = {
   get: (client) => client.get("k"),
@@ -31,7 +30,6 @@ function connect(context: TestContext, endpoints: readonly string[], timeout = 2
 async function startNode(context: TestContext): Promise<string> {
   const server = await startServer();
   context.after(() => server.close());
-  await server.request({ method: "PUT", url: "/v1/kv/k", payload: "value" });
   return (await server.listen()).url;
 }
 
@@ -47,54 +45,28 @@ async function startForeign(context: TestContext, status: number): Promise<strin
   return `http://${await listen(context, server)}`;
 }
 
+const answersWithValue: Step = (_request, response) => {
+  response.writeHead(200, { "flotilla-revision": "1" }).end("value");
+};
+
 function late(ms: number, step: Step): Step {
   return (request, response) => void setTimeout(() => step(request, response), ms);
 }
 
-test("Beside a frozen first address,", { concurrency: true }, async (context) => {
-  const url = await startNode(context);
-  const endpoints = [await startFrozen(context), url];
-  // The first request of each kind loads code, which can take long on a busy machine.
-  const patient = connect(context, [url], limits.settleMs);
-  await Promise.all(Object.values(calls).map((call) => call(patient)));
-  const tests = Object.entries(calls).map(([name, call]) =>
-    context.test(`${name} succeeds with a short timeout`, async (each) => {
-      await call(connect(each, endpoints));
-    }),
-  );
-  await Promise.all(tests);
-  await context.test("the command gets a key with a short timeout", async (each) => {
-    const flotilla = flotillaWith(await temporaryDirectory(each));
-    const { stdout, stderr } = await flotilla(
-      "get",
-      "k",
-      "--timeout=2s",
-      `--endpoints=${endpoints}`,
-    );
-    assert.equal(stdout, "value", stderr);
-  });
+test("the command passes a frozen first address with a short timeout", async (context) => {
+  const healthy = await startScriptedNode(context, answersWithValue);
+  const flotilla = flotillaWith(await temporaryDirectory(context));
+  const endpoints = `--endpoints=${await startFrozen(context)},${healthy.url}`;
+  const { stdout, stderr } = await flotilla("get", "k", "--timeout=2s", endpoints);
+  assert.equal(stdout, "value", stderr);
 });
 
-test("a write leaves a frozen address with the same idempotency key", async (context) => {
-  const frozen = await startScriptedNode(context, isSilent);
-  const next = await startScriptedNode(context, answers(200, { value: "1" }));
-  assert.equal(await connect(context, [frozen.url, next.url]).increment("k"), 1n);
-  assert.notEqual(frozen.keys[0], null);
-  assert.deepEqual(next.keys, frozen.keys);
-});
-
-test("an attempt that cannot go to another address has the whole time", async (context) => {
-  const slow = late(1100, answers(200, { value: "1" }));
-  const single = await startScriptedNode(context, slow);
-  const full = refuses(429, "too_many_idempotency_keys", { retryable: true });
-  const first = await startScriptedNode(context, full, slow);
-  const second = await startScriptedNode(context, slow);
-  await Promise.all([
-    connect(context, [single.url], 1500).increment("k"),
-    connect(context, [first.url, second.url], 1500).increment("k"),
-  ]);
-  assert.equal(single.keys.length, 1);
-  assert.deepEqual(second.keys, [null]);
+test("a short timeout is not split between slow addresses", async (context) => {
+  const first = await startScriptedNode(context, late(1400, answersWithValue));
+  const second = await startScriptedNode(context, late(1400, answersWithValue));
+  const endpoints = [first.url, second.url];
+  assert.equal((await connect(context, endpoints, 2000).get("k"))?.text(), "value");
+  assert.deepEqual(second.keys, []);
 });
 
 for (const status of [404, 200]) {

@@ -6,6 +6,7 @@ import { paths } from "../../connection/http/wire.ts";
 import { NodeTransport } from "../../connection/transport/node-transport.ts";
 import { UsageError, type Input } from "../base/input.ts";
 import { note } from "../base/output.ts";
+import { answeringFirst } from "./answering-first.ts";
 import { contextMembers, contextPath, readContexts, type Context } from "./context-file.ts";
 import { readPem, tokenOf } from "./credentials.ts";
 import { LocalTransport } from "./local-nodes.ts";
@@ -50,10 +51,11 @@ export async function callerFor(input: Input): Promise<Caller> {
     },
     { caSetting: "--ca", certificateSetting: "--cert and --key" },
   );
+  const timeout = input.duration("timeout");
   const caller = newCaller(transport, {
-    endpoints,
+    endpoints: await answeringFirst(transport, endpoints, timeout ?? Infinity),
     token: tokenOf(settings.token),
-    timeout: input.duration("timeout"),
+    timeout,
     // Commands that need a large value read it as a stream.
     largeBytesMax: 0,
   });

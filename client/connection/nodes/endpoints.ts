@@ -96,11 +96,6 @@ export class Endpoints {
     return this.#pace.answers > 0 || this.#latest !== null;
   }
 
-  /** Whether a call can turn to another address. */
-  get hasSeveral(): boolean {
-    return this.#endpoints.length > 1;
-  }
-
   /** The addresses that are known to work, the given ones first. */
   get urls(): readonly string[] {
     return this.#endpoints.map(({ url }) => url);

@@ -142,17 +142,8 @@ def test_a_batch_repeats_operations_that_may_succeed_later(proxy, key):
 def test_a_call_passes_a_dead_and_a_frozen_node(refusing, silent, key):
     with begin_at(flotilla.Client([refusing, silent, urls()[0]], timeout=30), 0) as client:
         assert client.increment(key) == 1
-        assert client._cluster.current == 2
-
-
-def test_a_short_call_passes_a_frozen_node(connect, silent, key):
-    client = connect([silent, urls()[0]], timeout=2.9)
-    inner = getattr(client, "_inner", client)
-    begin_at(inner, 0)
-    assert client.increment(key) == 1
-    begin_at(inner, 0)
-    with client.download(key) as value:
-        assert b"".join(value) == b"1"
+        # With less time than a silent node takes, this works only on the node that has answered.
+        assert client.increment(key, timeout=2.9) == 2
 
 
 def test_a_silent_node_leaves_the_outcome_unknown(connect, silent, key):

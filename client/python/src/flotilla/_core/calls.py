@@ -18,8 +18,6 @@ from .values import Document, Duration, duration_text, key_bytes, seconds
 #: Seconds of silence after which the next node is asked. They double with each round.
 SILENCE_MIN = 3.0
 _SILENCE_MAX = 10.0
-# A shorter call has no time for two addresses, so its first attempt may take all of it.
-_SHARED_TIMEOUT_MIN = 0.5
 _PAUSE_MAX = 0.5
 _UPGRADE_SECONDS = 2.0
 _SENDINGS_MAX = 3
@@ -135,9 +133,6 @@ class Attempts:
         self.deadline = monotonic() + wait + timeout
         # An attempt without time for its answer would turn "not done" into "unknown".
         self._last_start = self.deadline - min(0.5, timeout / 4)
-        # A third leaves room for a second attempt of twice its length.
-        is_shared = len(self._cluster.urls) > 1 and timeout >= _SHARED_TIMEOUT_MIN
-        self._share = timeout / 3 if is_shared else float("inf")
         self._failures = self._tls_failures = self._unanswered = self._limited = 0
         self._full_rounds = 0
         self._was_full = False
@@ -162,7 +157,6 @@ class Attempts:
 
     def silence(self, first: float, wait: float = 0) -> float:
         """Returns the seconds for which the next node may be silent, beyond `wait`."""
-        first = min(first, self._share)
         # A short limit grows with each attempt, because the cluster may only be slow.
         steps = self._unanswered // (1 if first < SILENCE_MIN else len(self._cluster.urls))
         left = self.deadline - monotonic() - wait
