@@ -219,7 +219,10 @@ groups:
           description: "Other nodes take over its leaderships if they can. If most replicas of a shard are on nearly full disks, the shard refuses writes that need more space, with status 507."
           runbook: '{{ or $externalLabels.flotilla_url "http://localhost:8080" }}/docs/troubleshooting.md#flotilladiskfull'
       - alert: FlotillaErrors
-        expr: flotilla:http_errors:ratio_rate5m > 0.01
+        # On a quiet cluster, a single error is more than a percent.
+        expr: >-
+          flotilla:http_errors:ratio_rate5m > 0.01 and on (job, namespace, cluster)
+          sum by (job, namespace, cluster) (increase(flotilla_http_requests_total{code=~"5..",route!~"/livez|/readyz"}[5m])) >= 5
         for: 2m
         labels:
           severity: warning

@@ -39,6 +39,21 @@ tests:
           - { labels: 'flotilla:http_errors:ratio_rate5m{job="good"}', value: 0 }
           - { labels: 'flotilla:http_errors:ratio_rate5m{job="bad"}', value: 1 }
 
+  - name: One failed request of a quiet cluster raises nothing, but steady failures do
+    interval: 1m
+    input_series:
+      - series: 'flotilla_http_requests_total{job="once",route="/metrics",code="200"}'
+        values: "0+12x10"
+      - series: 'flotilla_http_requests_total{job="once",route="/v1/kv/*",code="503"}'
+        values: "1x5 2x5"
+      - series: 'flotilla_http_requests_total{job="steady",route="/v1/kv/*",code="503"}'
+        values: "0+2x10"
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="FlotillaErrors",alertstate="firing"})
+        eval_time: 9m
+        exp_samples:
+          - { labels: '{job="steady"}', value: 1 }
+
   - name: A cluster that works raises nothing
     interval: 15s
     input_series:
