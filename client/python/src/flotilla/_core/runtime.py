@@ -29,7 +29,7 @@ def warn(message: str, category: type[Warning] = UserWarning) -> None:
     own = os.path.dirname(os.path.dirname(__file__)) + os.sep
     level, frame = 1, sys._getframe()
     while frame.f_back and (
-        frame.f_code.co_filename.startswith(own) or frame.f_globals["__name__"] == "contextlib"
+        frame.f_code.co_filename.startswith(own) or frame.f_globals.get("__name__") == "contextlib"
     ):
         level, frame = level + 1, frame.f_back
     warnings.warn(message, category, stacklevel=level)
