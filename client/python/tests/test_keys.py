@@ -5,6 +5,7 @@ import threading
 from datetime import timedelta
 
 import pytest
+from support import PATIENCE
 
 import flotilla
 from flotilla import Append, Compare, Delete, Get, Increment, Put
@@ -136,6 +137,18 @@ def test_a_session_read_names_what_a_list_has_shown(connect, client, proxy, key)
     assert [entry.text for entry in reader.list(key)] == ["1"]
     assert reader.get(key, consistency="session").text == "1"
     assert b"".join(proxy.requests).count(b"flotilla-session: ") == 1
+
+
+def test_waiting_gets_do_not_hold_back_other_calls(key):
+    async def main():
+        async with flotilla.AsyncClient(timeout=PATIENCE) as client:
+            names = [f"{key}-{at}" for at in range(40)]
+            waits = [asyncio.create_task(client.get(name, wait=20)) for name in names]
+            await asyncio.sleep(0)
+            await asyncio.gather(*(client.put(name, "late") for name in names))
+            return await asyncio.gather(*waits)
+
+    assert None not in asyncio.run(main())
 
 
 def test_get_waits_for_a_key(client, observer, key):

@@ -170,6 +170,8 @@ class Attempts:
             self._renewal_start = now + self._renewal_gap
             return None
         if not failure.retryable:
+            if failure.code == "bad_answer":
+                self.move_on()
             return failure
         # The explanation of a node tells more than a refused connection.
         if self._best is None or failure.problem or not self._best.problem:

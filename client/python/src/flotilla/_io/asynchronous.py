@@ -214,7 +214,7 @@ async def _in_turn(
 
 
 def _needs_turn(step: Step) -> bool:
-    return isinstance(step, Send) and not (step.urgent or step.stream)
+    return isinstance(step, Send) and not (step.urgent or step.stream or step.waits)
 
 
 class Items(AsyncIterator[T]):
