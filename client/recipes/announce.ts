@@ -146,13 +146,17 @@ export async function announceAll(
     await caller.endpoints.discover();
     const sentMs = now();
     const { created } = parseDocument((await send("PUT", ttlMs)).body);
+    const present = created === true ? [] : await notGone(caller, keys, ttlMs / 3);
     // After `aliveUntilMs`, the group may be new even if `created` is false: an earlier attempt may
     // have created it, and its answer was lost.
-    if (created === true || now() >= aliveUntilMs || (await lacksAny(caller, keys, ttlMs / 3))) {
+    if (created === true || now() >= aliveUntilMs || present.length < keys.length) {
       // If `store` fails, the next renewal calls it again.
       aliveUntilMs = -Infinity;
       const groupTtl = `group:${group}` as const;
-      keys = await recordGroupKeys(caller, groupTtl, () => store(groupTtl));
+      const written = await recordGroupKeys(caller, groupTtl, () => store(groupTtl));
+      // `store` may write only the missing keys, and may delete one that it has written.
+      const distinct = new Map([...present, ...written].map((key) => [key.join(), key]));
+      keys = await notGone(caller, [...distinct.values()], ttlMs / 3);
     }
     aliveUntilMs = sentMs + ttlMs;
   };
@@ -165,14 +169,15 @@ export async function announceAll(
 }
 
 /**
- * Returns whether one of the keys is certainly gone. A read that fails must not fail the renewal:
- * the user may lack the permission to read, or be at its rate limit.
+ * Returns the keys, without those that are certainly gone. A read that fails must not fail the
+ * renewal: the user may lack the permission to read, or be at its rate limit.
  */
-async function lacksAny(
+async function notGone(
   caller: Caller,
   keys: readonly Uint8Array[],
   timeout: number,
-): Promise<boolean> {
+): Promise<readonly Uint8Array[]> {
   const reads = await Promise.allSettled(keys.map((key) => peekEntry(caller, key, { timeout })));
-  return reads.some((read) => read.status === "fulfilled" && read.value === null);
+  const isGone = reads.map((read) => read.status === "fulfilled" && read.value === null);
+  return keys.filter((_, at) => !isGone[at]);
 }

@@ -45,6 +45,8 @@ test("announceAll", { concurrency: true }, async (context) => {
       stores++;
       await client.put("{g}k", "1", { ttl });
       await client.put("plain", "1");
+      await client.put("{g}starting", "1", { ttl });
+      await client.delete("{g}starting");
       gone.push(await client.enqueue("{g}q/", "job", { ttl }));
     });
     await client.put("{g}later", "1", { ttl: "group:g" });
@@ -52,5 +54,16 @@ test("announceAll", { concurrency: true }, async (context) => {
     await renewed("g");
     assert.equal(stores, 1);
   });
-  await Promise.all([...tests, idle]);
+  const twice = context.test("remembers a key that a repair has not written again", async () => {
+    const keys = ["{c}a", "{c}b"];
+    await using _all = await client.announceAll("c", "3s", async (ttl) => {
+      await Promise.all(keys.map((key) => client.cas(key, null, "1", { ttl })));
+    });
+    for (const key of keys) {
+      await client.delete(key);
+      await renewed("c");
+      assert.equal((await client.get(key))?.text(), "1", key);
+    }
+  });
+  await Promise.all([...tests, idle, twice]);
 });
