@@ -362,7 +362,8 @@ export class Caller {
       }
       if (answer.status < 300) {
         const header = (name: string) => answer.header(name);
-        return foreignPage(url, answer) ?? { url, body: answer.body, header };
+        const page = foreignPage(url, answer);
+        return page ? this.#recordRefusal(endpoint, page) : { url, body: answer.body, header };
       }
       const failed = this.#recordRefusal(endpoint, failureOf(url, answer, answer.body));
       return await this.credentials.retryIfRenewed(failed, identity, signals, how.deadlineMs);
@@ -388,7 +389,9 @@ export class Caller {
     }
     // Do not avoid this node if the cause is in the shard: the other nodes cannot serve the
     // request, either.
-    if (status === 503 && !["no_leader", "key_locked", "key_moving"].includes(code)) {
+    const isUnavailable =
+      status === 503 && !["no_leader", "key_locked", "key_moving"].includes(code);
+    if (isUnavailable || code === "bad_answer") {
       this.endpoints.failed(endpoint);
     }
     return failed;

@@ -80,6 +80,32 @@ for (const status of [404, 200]) {
   });
 }
 
+test("no call takes the JSON of a foreign server for a success", async (context) => {
+  const { url } = await startScriptedNode(context, answers(200, { status: "ok" }));
+  const others: typeof calls = {
+    delete: (client) => client.delete("k"),
+    increment: (client) => client.increment("k"),
+    append: (client) => client.append("k", "1"),
+    count: (client) => client.count({ prefix: "k" }),
+    deletePrefix: (client) => client.deletePrefix("k"),
+    enqueue: (client) => client.enqueue("q/", "1"),
+    requeue: (client) => client.requeue("a/", "b/"),
+  };
+  const ending = Object.entries({ ...calls, ...others }).filter(([name]) => name !== "watch");
+  for (const [name, call] of ending) {
+    await assert.rejects(call(connect(context, [url], 500)), { code: "bad_answer" }, name);
+  }
+});
+
+for (const status of [404, 200]) {
+  test(`after a foreign server's ${status}, a client turns to its next address`, async (context) => {
+    const healthy = await startScriptedNode(context, answersWithValue);
+    const client = connect(context, [await startForeign(context, status), healthy.url]);
+    await assert.rejects(client.get("k"), { code: "bad_answer" });
+    assert.equal((await client.get("k"))?.text(), "value");
+  });
+}
+
 test("a value that is a page is not taken for a foreign server", async (context) => {
   const client = connect(context, [await startNode(context)]);
   await client.put("page", "<p>Hello", { contentType: "text/html" });

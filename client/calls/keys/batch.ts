@@ -4,7 +4,7 @@ import type { Operation } from "../../base/operations.ts";
 import { milliseconds, now } from "../../base/time.ts";
 import { fixedKey, keyBytes, type Key } from "../../base/values.ts";
 import type { ApiAnswer, ApiRequest, Caller } from "../../connection/caller.ts";
-import { isWorthRepeating } from "../../connection/failed-attempt.ts";
+import { answerWith, isWorthRepeating } from "../../connection/failed-attempt.ts";
 import * as wire from "../../connection/http/wire.ts";
 import { loadAll } from "../large/load.ts";
 import type { KeyOptions, LoadOptions } from "../shared/options.ts";
@@ -61,7 +61,7 @@ export async function runBatch(
     }
     // A write that has succeeded stays so, even if its shard does not answer its repetition.
     const earlier = results;
-    results = wire.listOf(wire.parseDocument(answer.body)["results"]).map((each, at) => {
+    results = wire.listOf(answerWith(answer, "results")["results"]).map((each, at) => {
       const isWrite = operations[at]?.op !== "get";
       if (isWrite && (answer.followsLostAnswer === true || each["applied"] === "unknown")) {
         uncertain.add(at);

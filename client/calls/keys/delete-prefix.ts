@@ -8,7 +8,7 @@ import { limit, now } from "../../base/time.ts";
 import type { Entry } from "../../base/values.ts";
 import { retryOnceIfRateLimited } from "../../connection/backoff.ts";
 import { signalsOf, type Caller } from "../../connection/caller.ts";
-import { isWorthRepeating } from "../../connection/failed-attempt.ts";
+import { answerWith, isWorthRepeating } from "../../connection/failed-attempt.ts";
 import * as wire from "../../connection/http/wire.ts";
 import type { DeletePrefixOptions, KeyOptions } from "../shared/options.ts";
 import { postJson, runBatch } from "./batch.ts";
@@ -50,9 +50,9 @@ async function deleteOnce(
     do {
       const path = wire.pathWith(wire.paths.range, { prefix, cursor });
       const send = () => caller.call({ method: "DELETE", path, kind: "write", headers }, options);
-      const { body } =
+      const answer =
         cursor === undefined ? await send() : await retryOnceIfRateLimited(signals, send);
-      const page = wire.parseDocument(body);
+      const page = answerWith(answer, "deleted_keys");
       count += Number(page["deleted_keys"]);
       options.onDeleted?.(count);
       cursor = wire.nextCursorOf(page);

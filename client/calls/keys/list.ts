@@ -1,6 +1,7 @@
 import { limit } from "../../base/time.ts";
 import type { Entry } from "../../base/values.ts";
 import type { Caller } from "../../connection/caller.ts";
+import { answerWith, foreignAnswer } from "../../connection/failed-attempt.ts";
 import * as wire from "../../connection/http/wire.ts";
 import { loadAll, loadNewest } from "../large/load.ts";
 import type { ListOptions, RangeOptions, ReadOptions } from "../shared/options.ts";
@@ -26,10 +27,14 @@ export async function* listEntries(
     const time = limit(Infinity, options.signal ? [ended, options.signal] : [ended]);
     const pageOptions = { signal: time.signal, isAhead };
     const query = { keys_only: keysOnly, reverse, cursor };
-    const send = (items?: number) => read({ ...query, limit: items }, pageOptions.signal, isAhead);
+    const send = async (items?: number) =>
+      (await read({ ...query, limit: items }, pageOptions.signal, isAhead)).body;
     return size.read(cursor, pageOptions, send).finally(() => time.end());
   };
   for await (const page of pagesOf(readPage, undefined, () => size.needsNext)) {
+    if (!("items" in page)) {
+      throw foreignAnswer(caller.endpoints.urls.join());
+    }
     const run: Entry[] = [];
     for (const item of wire.listOf(page["items"])) {
       if (size.left === 0) {
@@ -66,7 +71,7 @@ export async function countKeys(caller: Caller, given: RangeOptions): Promise<nu
   let count = 0;
   let cursor: string | undefined;
   do {
-    const page = wire.parseDocument(await read({ count: true, cursor }));
+    const page = answerWith(await read({ count: true, cursor }), "count");
     count += Number(page["count"]);
     cursor = wire.nextCursorOf(page);
   } while (cursor !== undefined);
@@ -83,10 +88,10 @@ function readerOf(caller: Caller, given: RangeOptions) {
     isLocal: isLocalRead(options),
   };
   const range = { prefix, start, end, ...consistencyQuery(options), consistency };
-  const read = async (query: wire.QueryParameters, signal = options.signal, isAhead = false) => {
+  const read = (query: wire.QueryParameters, signal = options.signal, isAhead = false) => {
     const path = wire.pathWith(wire.paths.range, { ...range, ...query });
     const request = { method: "GET", kind: "repeatable", path, isAhead, ...how } as const;
-    return (await caller.call(request, signal ? { ...options, signal } : options)).body;
+    return caller.call(request, signal ? { ...options, signal } : options);
   };
   return { options, read };
 }

@@ -8,6 +8,7 @@ import {
   type Caller,
 } from "../../connection/caller.ts";
 import { digestHeaders } from "../../connection/http/large-headers.ts";
+import { answerWith } from "../../connection/failed-attempt.ts";
 import * as wire from "../../connection/http/wire.ts";
 import { withTransferSlot } from "../large/attempts.ts";
 import { inMemory, isStreamed, smallBytesMax, sourceOf } from "../large/source.ts";
@@ -74,7 +75,7 @@ export async function putValue(
     answer = await caller.call(whole, options);
     options.onProgress?.({ doneBytes: bytes.length, totalBytes: bytes.length });
   }
-  const result = wire.putResultOf(key, wire.parseDocument(answer.body));
+  const result = wire.putResultOf(key, answerWith(answer, "revision"));
   // Only a new job has a name. It is meant to disappear, so no announcement may bring it back.
   if (extras.name === undefined) {
     noteWritten(caller, key, options.ttl);

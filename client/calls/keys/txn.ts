@@ -1,5 +1,6 @@
 import { OutcomeUnknownError } from "../../base/errors.ts";
 import type { Caller } from "../../connection/caller.ts";
+import { answerWith } from "../../connection/failed-attempt.ts";
 import * as wire from "../../connection/http/wire.ts";
 import { loadAll } from "../large/load.ts";
 import type { KeyOptions, LoadOptions } from "../shared/options.ts";
@@ -35,10 +36,10 @@ export async function runTransaction(
   const priority = isUrgent ? "urgent" : undefined;
   const headers = rival === undefined ? {} : { [wire.headerNames.rival]: rival.name };
   const how = { kind: isRead ? "read" : "write", priority, headers } as const;
-  const { body } = await keepingDelaysOf(caller, json.success, json.compare, options, (success) =>
+  const answer = await keepingDelaysOf(caller, json.success, json.compare, options, (success) =>
     postJson(caller, wire.paths.transaction, { ...json, success }, options, key, how),
   );
-  const document = wire.parseDocument(body);
+  const document = answerWith(answer, "succeeded");
   const succeeded = document["succeeded"] === true;
   rival?.onCount(Number(document["rivals"] ?? 0));
   const revision = wire.text(document["revision"]);

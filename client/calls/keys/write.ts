@@ -23,7 +23,7 @@ export async function deleteKey(
   );
   return answer === null
     ? { deleted: false }
-    : wire.deleteResultOf(key, wire.parseDocument(answer.body));
+    : wire.deleteResultOf(key, answerWith(answer, "deleted"));
 }
 
 /** Adds to a decimal number, and returns the sum. */
@@ -35,7 +35,7 @@ export async function increment(
   const query = { op: "increment", by: String(options.by ?? 1), ...wire.ttlQuery(options.ttl) };
   const answer = await write(caller, key, query, {}, options);
   noteWritten(caller, key, options.ttl);
-  return BigInt(wire.text(wire.parseDocument(answer.body)["value"]));
+  return BigInt(wire.text(answerWith(answer, "value")["value"]));
 }
 
 /** Adds text or bytes at the end of a value. */
@@ -48,7 +48,7 @@ export async function append(
   const query = { op: "append", ...wire.ttlQuery(options.ttl) };
   const answer = await write(caller, key, query, wire.valueBody(value), options);
   noteWritten(caller, key, options.ttl);
-  return { revision: wire.text(wire.parseDocument(answer.body)["revision"]) };
+  return { revision: wire.text(answerWith(answer, "revision")["revision"]) };
 }
 
 /** Sets a new time to live. Returns false if there is no such key. */

@@ -2,6 +2,7 @@ import { hasCode } from "../../base/errors.ts";
 import { milliseconds, type Duration } from "../../base/time.ts";
 import { keyBytes, type Entry, type Key } from "../../base/values.ts";
 import type { ApiRequest, Caller } from "../../connection/caller.ts";
+import { foreignAnswer } from "../../connection/failed-attempt.ts";
 import * as wire from "../../connection/http/wire.ts";
 import type { ReadOptions } from "./options.ts";
 
@@ -25,6 +26,9 @@ export async function peekEntry(
     }
     throw error;
   });
+  if (answer?.header("flotilla-revision") === null) {
+    throw foreignAnswer(answer.url);
+  }
   return answer && wire.entryOfAnswer(key, answer.body, (name) => answer.header(name));
 }
 

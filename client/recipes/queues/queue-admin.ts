@@ -2,6 +2,7 @@ import { randomName } from "../../base/encoding.ts";
 import { afterChange } from "../../base/errors.ts";
 import { decodeUtf8 } from "../../base/values.ts";
 import type { Caller, CallOptions, WriteOptions } from "../../connection/caller.ts";
+import { answerWith } from "../../connection/failed-attempt.ts";
 import * as wire from "../../connection/http/wire.ts";
 
 /** The numbers of the jobs in a queue. */
@@ -43,8 +44,8 @@ async function* pagesOf(caller: Caller, prefix: string, jobs: boolean, options: 
   let cursor: string | undefined;
   do {
     const path = wire.queuePath(prefix, { jobs, cursor });
-    const { body } = await caller.call({ method: "GET", path, kind: "read" }, options);
-    const page = wire.parseDocument(body);
+    const answer = await caller.call({ method: "GET", path, kind: "read" }, options);
+    const page = answerWith(answer, "more");
     yield page;
     cursor = wire.nextCursorOf(page);
   } while (cursor !== undefined);
@@ -103,7 +104,7 @@ export async function requeue(
     do {
       // A node that does not know `key` refuses the request, and so moves nothing.
       const sent = wire.jsonBody({ from, to, key: options.key, cursor });
-      const page = wire.parseDocument((await caller.call({ ...request, ...sent }, options)).body);
+      const page = answerWith(await caller.call({ ...request, ...sent }, options), "moved");
       count += Number(page["moved"]);
       cursor = optionalText(page["next_cursor"]);
     } while (cursor !== undefined);
