@@ -114,7 +114,7 @@ export async function promote(input: Input, { caller }: Connection): Promise<voi
   const advice = "The standby may have begun to open. Run the command again.";
   const { standby, result } = await explainingSignal(advice, () => replicator.promote(promotion));
   if (isDrill) {
-    note("This is a drill: the source stays open, and this cluster stores no backups.");
+    note("This is a drill: the source was not told, and this cluster stores no backups.");
   }
   await conclude(input, {
     document: { taken_at: standby.point_at, ...result },

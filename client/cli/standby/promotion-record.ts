@@ -2,10 +2,12 @@ import { messageOf } from "../../../cluster/errors.ts";
 import { hasFeature } from "../../../cluster/feature-level.ts";
 import {
   promotionFile,
+  readPromotion,
   readPromotionFiles,
   sourceIn,
   writePromotion,
 } from "../../../storage/backup/archive/promotion-record.ts";
+import { refusal } from "../base/failure.ts";
 import type { StandbySource } from "./source.ts";
 import type { Standby } from "./standby-client.ts";
 
@@ -73,5 +75,20 @@ export async function storeRecord(
   } catch (error) {
     warn(`the target has not stored the record of this promotion (${messageOf(error)})`);
     return nothing;
+  }
+}
+
+/** Throws if an interrupted promotion of this standby has left its record in the target. */
+export async function refuseIfRecorded(
+  { name, target }: Pick<StandbySource, "name" | "target">,
+  { chain }: Standby,
+  clusterId: string,
+): Promise<void> {
+  const options = { key: null, signal: AbortSignal.timeout(writeMs) };
+  const record = await readPromotion(target, sourceIn(chain).cluster, options);
+  if (record?.successor_id === clusterId) {
+    throw refusal(
+      `this cannot be a drill, because an earlier \`flotilla promote\` has stored its record in ${name}. Delete this standby, and run \`flotilla switchover --overrule\` on the source when it shows standby_promoted or writes_closed`,
+    );
   }
 }

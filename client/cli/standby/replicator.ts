@@ -23,7 +23,7 @@ import {
   type DecodedStandby,
   stateOf,
 } from "./replicator-states.ts";
-import { storeRecord } from "./promotion-record.ts";
+import { refuseIfRecorded, storeRecord } from "./promotion-record.ts";
 import { type StandbyChange, StandbyDifference } from "./changes.ts";
 import { pollMs, type PreparedStep, type StandbySource } from "./source.ts";
 import {
@@ -367,20 +367,20 @@ export class Replicator {
     if (found === null) {
       throw refusal("this cluster is no standby; see `flotilla restore TARGET --follow`");
     }
-    // A promotion stores its record before it begins to open the standby.
-    const hasRecord = !found.needs_records && !isDrill(found.run);
-    const wantsRecord = !isDrill(this.#options.name);
-    const owesRecord = wantsRecord && !hasRecord;
-    if (hasRecord && !wantsRecord) {
-      throw refusal("a promotion has begun, and is no drill: run `flotilla promote` again");
+    const isForDrill = isDrill(this.#options.name);
+    if (!found.needs_records && isDrill(found.run) !== isForDrill) {
+      throw refusal(`another kind of promotion has begun: run \`${commandOf(found)}\` again`);
     }
     const record: { withdraw?: () => Promise<void> } = {};
     try {
       if (client.hasSteps) {
         await promotion.check();
       }
-      const needsSource = found.needs_records || !found.has_users || owesRecord;
+      const needsSource = found.needs_records || !found.has_users;
       const source = needsSource ? await this.#sourceOf(found, promotion) : null;
+      if (source !== null && isForDrill) {
+        await refuseIfRecorded(source, found, client.clusterId);
+      }
       if (source !== null) {
         await promotion.onSource?.(source, found);
       }
@@ -398,7 +398,8 @@ export class Replicator {
           source === null || standby.has_users ? null : await source.outlineAt(standby);
         const { run, clusterId } = client;
         const closing = await promotion.confirm?.(run);
-        if (owesRecord) {
+        // A run that has begun to open the standby has already stored the record.
+        if (standby.needs_records && !isForDrill) {
           const opening = { run, clusterId, standby: { ...standby, target: found.target }, source };
           record.withdraw = await storeRecord(opening, this.#options.note, closing);
         }
@@ -494,10 +495,9 @@ function stateText(standby: Standby | null): string {
     return "The cluster is no standby any more; see `flotilla status`.";
   }
   const { chain, applied, applying } = standby;
-  const command = isDrill(standby.run) ? "flotilla promote --drill" : "flotilla promote";
   const part = "The standby is closed, and not whole: it has only a part of";
   return {
-    opening: `The standby has begun to open: run \`${command}\` again.`,
+    opening: `The standby has begun to open: run \`${commandOf(standby)}\` again.`,
     whole: `The standby is closed, and has the whole state of ${standby.point_at}.`,
     partial: `${part} the segments ${applied + 1} to ${applying} of ${chain}.`,
     unknown: `${part} the state at ${chain}/${applying}.`,
@@ -521,4 +521,9 @@ function throwNoStandby({ isPromoted }: StandbyClient): never {
   throw new FatalError(
     "the cluster is no standby any more: `flotilla promote` or `flotilla restore --abandon` has opened it",
   );
+}
+
+/** Returns the command that completes the promotion of a standby. */
+function commandOf({ run }: Standby): string {
+  return isDrill(run) ? "flotilla promote --drill" : "flotilla promote";
 }

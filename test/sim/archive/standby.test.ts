@@ -264,7 +264,7 @@ test("a promotion that is refused or killed leaves the follower running", async 
 
 for (const beginsAsDrill of [true, false]) {
   const name = beginsAsDrill
-    ? "a promotion that completes a drill stores its record"
+    ? "only a drill completes a drill, and stores no record"
     : "a drill does not complete a promotion, which has stored its record";
   test(name, async () => {
     const { scene, cluster, origin } = await Scene.start(start);
@@ -282,13 +282,29 @@ for (const beginsAsDrill of [true, false]) {
     await cluster.machine("n1").start();
     await cluster.pass(5000);
     assert.equal(await hasRecord(), !beginsAsDrill);
-    if (!beginsAsDrill) {
-      assert.match(await scene.refusal(drill), /is no drill/);
-    }
-    await scene.promotes();
-    assert.equal(await hasRecord(), true);
+    assert.match(await scene.refusal(beginsAsDrill ? {} : drill), /another kind of promotion/);
+    await scene.promotes(origin.last, beginsAsDrill ? drill : {});
+    assert.equal(await hasRecord(), !beginsAsDrill);
   });
 }
+
+test("a drill is refused after a promotion that was ended right after its record", async () => {
+  const { scene, cluster, origin } = await Scene.start(start);
+  const first = scene.command();
+  const replace = origin.target.replace.bind(origin.target);
+  let isStored = false;
+  origin.target.replace = async (file, ...rest) => {
+    await replace(file, ...rest);
+    if (file.startsWith("promotion-")) {
+      isStored = true;
+      first.kill();
+    }
+  };
+  void first.promote({});
+  await cluster.until(() => isStored, 9000);
+  await cluster.pass(30_000);
+  assert.match(await scene.refusal({ role: drillRunPrefix }), /has stored its record/);
+});
 
 test("a standby keeps login rules and limits, and forgets those that were removed", async () => {
   const { scene, cluster } = await Scene.start(start);
