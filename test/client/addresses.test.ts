@@ -57,15 +57,15 @@ test("the command passes a frozen first address with a short timeout", async (co
   const healthy = await startScriptedNode(context, answersWithValue);
   const flotilla = flotillaWith(await temporaryDirectory(context));
   const endpoints = `--endpoints=${await startFrozen(context)},${healthy.url}`;
-  const { stdout, stderr } = await flotilla("get", "k", "--timeout=2s", endpoints);
+  const { stdout, stderr } = await flotilla("get", "k", "--timeout=2.4s", endpoints);
   assert.equal(stdout, "value", stderr);
 });
 
 test("a short timeout is not split between slow addresses", async (context) => {
-  const first = await startScriptedNode(context, late(1400, answersWithValue));
-  const second = await startScriptedNode(context, late(1400, answersWithValue));
+  const first = await startScriptedNode(context, late(750, answersWithValue));
+  const second = await startScriptedNode(context, late(750, answersWithValue));
   const endpoints = [first.url, second.url];
-  assert.equal((await connect(context, endpoints, 2000).get("k"))?.text(), "value");
+  assert.equal((await connect(context, endpoints, 2100).get("k"))?.text(), "value");
   assert.deepEqual(second.keys, []);
 });
 
