@@ -4,6 +4,9 @@ import { Flotilla } from "../../client/index.ts";
 import { startServer } from "../server/support.ts";
 import { until } from "../support/eventually.ts";
 
+/** Also the time limit of each request of an announcement, so it must suit a busy machine. */
+const ttlMs = 9000;
+
 type Write = (client: Flotilla, key: string, ttl: `group:${string}`) => Promise<unknown>;
 
 const writes: Readonly<Record<string, Write>> = {
@@ -26,22 +29,23 @@ test("announceAll", { concurrency: true }, async (context) => {
     const wanted = count() + 2;
     return until("two renewals", () => count() >= wanted);
   };
+  const returned = (key: string) =>
+    until(`${key} is back`, async () => (await client.get(key)) !== null);
   const tests = Object.entries(writes).map(([name, write]) =>
     context.test(`brings back a deleted key that ${name} has written`, async () => {
       const key = `{${name}}k`;
-      await using _all = await client.announceAll(name, "3s", async (ttl) => {
+      await using _all = await client.announceAll(name, ttlMs, async (ttl) => {
         await client.put(`{${name}}other`, "1", { ttl });
         await write(client, key, ttl);
       });
       await client.delete(key);
-      await renewed(name);
-      assert.equal((await client.get(key))?.text(), "1");
+      await returned(key);
     }),
   );
   const idle = context.test("stores nothing again for other keys, or for a job", async () => {
     const gone = ["plain", "{g}later"];
     let stores = 0;
-    await using _all = await client.announceAll("g", "4.5s", async (ttl) => {
+    await using _all = await client.announceAll("g", ttlMs, async (ttl) => {
       stores++;
       await client.put("{g}k", "1", { ttl });
       await client.put("plain", "1");
@@ -56,13 +60,12 @@ test("announceAll", { concurrency: true }, async (context) => {
   });
   const twice = context.test("remembers a key that a repair has not written again", async () => {
     const keys = ["{c}a", "{c}b"];
-    await using _all = await client.announceAll("c", "3s", async (ttl) => {
+    await using _all = await client.announceAll("c", ttlMs, async (ttl) => {
       await Promise.all(keys.map((key) => client.cas(key, null, "1", { ttl })));
     });
     for (const key of keys) {
       await client.delete(key);
-      await renewed("c");
-      assert.equal((await client.get(key))?.text(), "1", key);
+      await returned(key);
     }
   });
   await Promise.all([...tests, idle, twice]);

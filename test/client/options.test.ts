@@ -62,7 +62,13 @@ test("Settings of TLS without an effect warn once", async (context) => {
 
 test("An option that a method cannot honour warns once, and the call works", async (context) => {
   const warnings = warningsOf(context);
-  const node = await startScriptedNode(context, answers(200, { token: "1", revision: "1" }));
+  const node = await startScriptedNode(context, (request, response) => {
+    response.setHeader("flotilla-revision", "1");
+    answers(200, { token: "1", revision: "1", succeeded: true, deleted_keys: 0 })(
+      request,
+      response,
+    );
+  });
   await using client = new Flotilla({ endpoints: node.url });
   const view = client.within("a/");
   const calls: [RegExp, () => unknown][] = [
