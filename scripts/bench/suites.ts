@@ -69,6 +69,10 @@ export const suites: Readonly<Record<string, Suite>> = {
     about: "large values [--rate-mib N --rounds N --long-mib N --only LIST --release DIR]",
     program: "large.ts",
   },
+  bursts: {
+    about: "memory that nodes keep between bursts of requests [--rounds N --glibc]",
+    program: "bursts.ts",
+  },
   tail: { about: "causes of slow writes [--connections N --slow-ms N]", program: "tail.ts" },
   watch: {
     about: "idle watchers, and one write that all of them receive [--watchers N]",
