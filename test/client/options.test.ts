@@ -64,10 +64,7 @@ test("An option that a method cannot honour warns once, and the call works", asy
   const warnings = warningsOf(context);
   const node = await startScriptedNode(context, (request, response) => {
     response.setHeader("flotilla-revision", "1");
-    answers(200, { token: "1", revision: "1", succeeded: true, deleted_keys: 0 })(
-      request,
-      response,
-    );
+    answers(200, { token: "1", revision: "1", succeeded: true, items: [] })(request, response);
   });
   await using client = new Flotilla({ endpoints: node.url });
   const view = client.within("a/");
