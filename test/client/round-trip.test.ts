@@ -4,6 +4,7 @@ import { buffer } from "node:stream/consumers";
 import { test } from "node:test";
 import fc from "fast-check";
 import { Flotilla } from "../../client/index.ts";
+import { startServer } from "../server/support.ts";
 import { fuzzParameters } from "../support/seed.ts";
 import { listen } from "../support/sockets.ts";
 
@@ -156,4 +157,13 @@ test("JSON that is read and stored again", async (context) => {
     });
     await fc.assert(property, fuzzParameters(50));
   });
+});
+
+test("an update that keeps the time to live also creates a missing key", async (context) => {
+  const server = await startServer();
+  const client = new Flotilla({ endpoints: (await server.listen()).url });
+  context.after(() => client.close().then(() => server.close()));
+  await client.update("k", () => "first", { ttl: "keep" });
+  const entry = await client.get("k");
+  assert.deepEqual([entry?.text(), entry?.expiresInMs], ["first", null]);
 });

@@ -32,7 +32,8 @@ export function replacementOf(
   options: PutOptions,
 ): [Value, PutOptions] {
   if (entry === null) {
-    return [value, options];
+    // A node refuses `keep` for a new key.
+    return [value, options.ttl === "keep" ? { ...options, ttl: "none" } : options];
   }
   if (entry.expiresInMs !== null && options.ttl === undefined) {
     warnOnce('update removes the time to live of a key; pass ttl: "keep" or ttl: "none"');
