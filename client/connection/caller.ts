@@ -361,9 +361,7 @@ export class Caller {
         return this.#recordRefusal(endpoint, notJoined(url));
       }
       if (answer.status < 300) {
-        const header = (name: string) => answer.header(name);
-        const page = foreignPage(url, answer);
-        return page ? this.#recordRefusal(endpoint, page) : { url, body: answer.body, header };
+        return this.#unlessForeign(endpoint, answer);
       }
       const failed = this.#recordRefusal(endpoint, failureOf(url, answer, answer.body));
       return await this.credentials.retryIfRenewed(failed, identity, signals, how.deadlineMs);
@@ -379,6 +377,18 @@ export class Caller {
     } finally {
       release();
     }
+  }
+
+  #unlessForeign(
+    endpoint: Endpoint,
+    answer: Pick<ApiAnswer, "body" | "header">,
+  ): ApiAnswer | FailedAttempt {
+    const { url } = endpoint;
+    const page = foreignPage(url, answer);
+    if (page !== null) {
+      return this.#recordRefusal(endpoint, page);
+    }
+    return { url, body: answer.body, header: (name) => answer.header(name) };
   }
 
   #recordRefusal(endpoint: Endpoint, failed: FailedAttempt): FailedAttempt {

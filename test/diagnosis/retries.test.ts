@@ -23,7 +23,10 @@ async function scripted(context: TestContext, ...script: Step[]) {
 }
 
 async function tlsNode(context: TestContext, options: object = {}): Promise<string> {
-  const server = createServer({ cert: own.cert, key: own.key, ...options }, answers(200, {}));
+  const server = createServer(
+    { cert: own.cert, key: own.key, ...options },
+    answers(200, { revision: "1" }),
+  );
   return listen(context, server);
 }
 
@@ -59,7 +62,13 @@ test("an empty queue is reported at once if the call must not wait", limit, asyn
 
 test("a call waits for the last second of an upgrade, but no longer", limit, async (context) => {
   const pending = refuses(503, "upgrade_pending", { retryable: true });
-  const { client } = await scripted(context, pending, pending, answers(200, {}), pending);
+  const { client } = await scripted(
+    context,
+    pending,
+    pending,
+    answers(200, { revision: "1" }),
+    pending,
+  );
   await client.put("a", "1");
   await assert.rejects(client.put("a", "1"), { code: "upgrade_pending" });
 });
