@@ -26,6 +26,8 @@ _LOSING_SECONDS = 0.5
 _POLL_SECONDS = 0.002
 _POLL_SECONDS_MAX = 0.5
 
+_ticket_numbers = itertools.count(1)
+
 
 class _Ticket(int):
     """All queues are sorted by the same numbers, so waits never form a cycle.
@@ -43,7 +45,6 @@ class Turns:
 
     def __init__(self) -> None:
         self.queues: dict[bytes, list[_Ticket]] = {}
-        self.numbers = itertools.count(1)
         #: The calls take turns, so the nodes count them as one rival with this name.
         self.rival_name = secrets.token_hex(8)
 
@@ -112,7 +113,7 @@ class Turn:
         self._queues = {}
 
     def _join(self, keys: Collection[bytes]) -> _Ticket:
-        ticket = self._ticket = _Ticket(next(self._turns.numbers))
+        ticket = self._ticket = _Ticket(next(_ticket_numbers))
         ticket.lapses = monotonic() + _LAPSE_SECONDS
         self._queues = {key: self._turns.queues.setdefault(key, []) for key in keys}
         for queue in self._queues.values():
