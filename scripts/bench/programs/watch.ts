@@ -11,7 +11,8 @@ const { values } = parseArgs({
   options: {
     watchers: { type: "string", default: "1000" },
     writes: { type: "string", default: "20" },
-    "idle-seconds": { type: "string", default: "10" },
+    // Several heartbeats. In a shorter time, one garbage collection counts as some percent.
+    "idle-seconds": { type: "string", default: "60" },
     port: { type: "string", default: "19300" },
   },
 });
