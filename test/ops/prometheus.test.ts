@@ -35,6 +35,7 @@ const rare = [
   "flotilla_queue_oldest_waiting_seconds",
   "flotilla_raft_leadership_transfers_total",
   "flotilla_raft_read_index_failures_total",
+  "flotilla_replica_halted_entry",
   "flotilla_shard_leaderless",
   "flotilla_snapshot_duration_seconds",
   "flotilla_snapshot_failures_total",
