@@ -80,7 +80,7 @@ for (const status of [404, 200]) {
   });
 }
 
-test("no call takes the JSON of a foreign server for a success", async (context) => {
+test("calls refuse the JSON of a foreign server, and get warns of it", async (context) => {
   const { url } = await startScriptedNode(context, answers(200, { status: "ok" }));
   const others: typeof calls = {
     delete: (client) => client.delete("k"),
@@ -91,10 +91,13 @@ test("no call takes the JSON of a foreign server for a success", async (context)
     enqueue: (client) => client.enqueue("q/", "1"),
     requeue: (client) => client.requeue("a/", "b/"),
   };
-  const ending = Object.entries({ ...calls, ...others }).filter(([name]) => name !== "watch");
-  for (const [name, call] of ending) {
+  const { get: _get, watch: _watch, ...ending } = { ...calls, ...others };
+  for (const [name, call] of Object.entries(ending)) {
     await assert.rejects(call(connect(context, [url], 500)), { code: "bad_answer" }, name);
   }
+  const warn = context.mock.method(console, "warn", () => {});
+  await connect(context, [url]).get("k");
+  assert.match(String(warn.mock.calls[0]?.arguments), /has no revision/);
 });
 
 for (const status of [404, 200]) {

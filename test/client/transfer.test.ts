@@ -125,6 +125,7 @@ async function startProxy(
       ? request.socket.destroy()
       : response
           .writeHead(answer.status, {
+            "flotilla-revision": answer.headers.get("flotilla-revision") ?? "",
             "flotilla-version": answer.headers.get("flotilla-version") ?? "",
           })
           .end(answered));

@@ -1,8 +1,8 @@
 import { hasCode } from "../../base/errors.ts";
 import { milliseconds, type Duration } from "../../base/time.ts";
 import { keyBytes, type Entry, type Key } from "../../base/values.ts";
+import { warnOnce } from "../../base/warnings.ts";
 import type { ApiRequest, Caller } from "../../connection/caller.ts";
-import { foreignAnswer } from "../../connection/failed-attempt.ts";
 import * as wire from "../../connection/http/wire.ts";
 import type { ReadOptions } from "./options.ts";
 
@@ -27,7 +27,8 @@ export async function peekEntry(
     throw error;
   });
   if (answer?.header("flotilla-revision") === null) {
-    throw foreignAnswer(answer.url);
+    // Only a warning, because the value is right if a proxy has dropped the headers.
+    warnOnce(`a value from ${answer.url} has no revision, and may not come from a Flotilla node`);
   }
   return answer && wire.entryOfAnswer(key, answer.body, (name) => answer.header(name));
 }
