@@ -28,7 +28,7 @@ async function startBehindNat(context: TestContext, resets = false, crowdStatus 
     } else if (request.url !== "/v1/kv/crowd") {
       request.resume().on("end", () => response.end('{"revision":"1","token":"1"}'));
     } else if (held.push(response) === idleCount) {
-      held.forEach((each) => each.writeHead(crowdStatus).end("{}"));
+      held.forEach((each) => each.writeHead(crowdStatus).end('{"revision":"1"}'));
     }
   });
   server.on("connection", (socket) => sockets.add(socket));
