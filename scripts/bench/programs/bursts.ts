@@ -9,8 +9,7 @@ import { type Store, withFlotilla } from "../store.ts";
 
 /**
  * Measures the resident memory that nodes keep between bursts of writes and reads. glibc's
- * allocator holds on to most of its highest use, so bursts reach within minutes the level that a
- * light load approaches over hours.
+ * allocator holds on to most of its highest use, and bursts reach that within minutes.
  */
 
 const { values } = parseArgs({
