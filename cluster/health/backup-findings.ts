@@ -26,13 +26,14 @@ export const backupRules = {
       const last = schedule === null ? lastBackup : lastVerified;
       const name = schedule === null || lastBackup === null ? "backup" : "verified backup";
       const ageMsMax = schedule === null ? manualBackupMsMax : 1.5 * schedule.intervalMs;
+      const promise = schedule?.waiting ? "" : "The schedule ends this with its next backup. ";
       return when(
         backups !== null && state.standby === undefined && (last?.ageMs ?? Infinity) > ageMsMax,
         [
           `${last ? `The last ${name} is ${timeText(last.ageMs)} old` : `No ${name} yet`}${schedule?.waiting ? `, and scheduled backups wait: ${schedule.waiting}` : ""}.`,
           schedule === null
             ? `Run ${backupCommand(situation)}, or give the nodes --backup-target.`
-            : `The schedule ends this with its next backup. To have one now, run ${backupCommand(situation)}.`,
+            : `${promise}To have a backup now, run ${backupCommand(situation)}.`,
         ],
       );
     },

@@ -509,6 +509,12 @@ const cases: Record<string, [Scene, string, RegExp?, RegExp?]> = {
     /--backup-target/,
   ],
   "a recent backup": [{ backups: { ...scheduled, lastVerified: { ageMs: 1500 } } }, "healthy"],
+  "a schedule that waits": [
+    { backups: { ...scheduled, schedule: { intervalMs: 1000, waiting: "this is a drill" } } },
+    "healthy backup_missing",
+    /wait: this is a drill.*run `flotilla backup/s,
+    /next backup/,
+  ],
   "a failing schedule beside a manual backup": [
     {
       backups: {
