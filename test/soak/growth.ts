@@ -7,6 +7,7 @@ const measures = {
   objectsMiB: { name: "MiB of objects", slack: 6 },
   buffersMiB: { name: "MiB of buffers", slack: 24 },
   ownMiB: { name: "MiB resident", slack: 48 },
+  heapPagesMiB: { name: "MiB of heap pages", slack: 48 },
   openFiles: { name: "open files", slack: 8 },
   timers: { name: "timers", slack: 5 },
   diskMiB: { name: "MiB on disk", slack: 48 },

@@ -1,7 +1,7 @@
 // Each node of a soak test loads this file first. On SIGUSR2, the node prints what it holds after a
 // full garbage collection. Without the collection, garbage would hide a small leak.
 import process from "node:process";
-import { getHeapSpaceStatistics } from "node:v8";
+import { getHeapSpaceStatistics, getHeapStatistics } from "node:v8";
 
 /** The spaces with machine code, and the trusted ones with bytecode and the tables of both. */
 const codeSpaces = /code|trusted/;
@@ -18,6 +18,8 @@ process.on("SIGUSR2", () => {
   const codeMiB = sizeMiBOf(spaces.filter((space) => codeSpaces.test(space.space_name)));
   const objectsMiB = sizeMiBOf(spaces) - codeMiB;
   const buffersMiB = process.memoryUsage().external / 2 ** 20;
+  const heapPagesMiB = getHeapStatistics().total_physical_size / 2 ** 20;
   const timers = process.getActiveResourcesInfo().filter((kind) => kind === "Timeout").length;
-  process.stdout.write(`probe ${JSON.stringify({ objectsMiB, codeMiB, buffersMiB, timers })}\n`);
+  const probe = { objectsMiB, codeMiB, buffersMiB, heapPagesMiB, timers };
+  process.stdout.write(`probe ${JSON.stringify(probe)}\n`);
 });

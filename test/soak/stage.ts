@@ -28,6 +28,9 @@ export const namespace = "soak";
 const endsProcess: readonly FaultKind[] = ["kill", "kill-all", "term", "disk-full"];
 const nodeFlags = ["--expose-gc", `--import=${new URL("probe.mjs", import.meta.url).href}`];
 
+/** The measures that a process reports itself. */
+type Probed = "objectsMiB" | "codeMiB" | "buffersMiB" | "heapPagesMiB" | "timers";
+
 export interface StageOptions {
   readonly seed: number;
   readonly minutes: number;
@@ -45,7 +48,7 @@ interface Processes {
   readonly outdated: Set<string>;
   /** The nodes that hold the feature level of the previous release from their next start on. */
   readonly holding: Set<string>;
-  readonly probes: Map<string, Pick<Sample, "objectsMiB" | "codeMiB" | "buffersMiB" | "timers">>;
+  readonly probes: Map<string, Pick<Sample, Probed>>;
 }
 
 /** The cluster of a soak test, with the means to change it and to break it. */
