@@ -243,7 +243,9 @@ export class TurnLoop {
   #endOutage(replica: Replica): void {
     const { raft, shard } = replica;
     const { revisionJumpOf, encodePayload } = this.#host.options;
-    replica.mayHaveMissedEntries = !raft.isLeader && !replica.hasCommittedInTerm;
+    // A replica that cannot campaign remembers its last leader, however long that is silent.
+    const isCurrent = replica.hasCommittedInTerm && !raft.hasHadOutage;
+    replica.mayHaveMissedEntries = !raft.isLeader && !isCurrent;
     if (raft.isLeader && revisionJumpOf !== undefined) {
       const { floor, commands } = revisionJumpOf(shard);
       this.raiseFloor(floor);

@@ -6,6 +6,7 @@ import {
   change,
   checkGroups,
   ended,
+  leaderOf,
   moveMs,
   replicaCounts,
   start,
@@ -25,6 +26,24 @@ test("a node deletes the replica of a move that was cancelled before it began to
   const replica = () => cluster.node(spare).multiRaft.replica(shard);
   await cluster.until(() => replica() !== null, moveMs);
   await place(before);
+  await cluster.until(() => replica() === null, moveMs);
+});
+
+test("a node deletes a replica whose group had an outage right after it had left", async () => {
+  const cluster = await start(4, { shards: 1 });
+  const before = votersOf(cluster, shard);
+  const leaver = before.find((id) => id !== leaderOf(cluster, shard)) ?? assert.fail();
+  const others = cluster.machines.filter(({ id }) => id !== leaver);
+  const voters = others.map(({ id }) => id);
+  await change(cluster, { type: "setReplicas", replicas: [{ id: shard, voters, learners: [] }] });
+  const replica = () => cluster.node(leaver).multiRaft.replica(shard);
+  await cluster.until(() => replica()?.isMember === false, moveMs);
+  others.forEach((machine) => machine.end("killed"));
+  await cluster.pass(4000);
+  assert.notEqual(replica(), null, "no majority has confirmed the removal");
+  for (const machine of others) {
+    await machine.start();
+  }
   await cluster.until(() => replica() === null, moveMs);
 });
 
