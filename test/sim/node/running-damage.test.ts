@@ -136,7 +136,7 @@ test("a watch that needs lost keys says so, instead of trying for ever", async (
 
 test("a lone node whose write meets damage applies no more, and saves the rest", async () => {
   const { cluster, flip } = await damagedLeader(1, true);
-  // The transaction changes c before it needs b.
+  // The transaction names c before it needs b.
   const success = [make.put("c", "half"), make.put("b", "new")];
   const command = { type: "transaction", compares: [], success, failure: [] } as const;
   const write = ({ router }: ClusterNode): Promise<string> => {
@@ -159,6 +159,27 @@ test("a lone node whose write meets damage applies no more, and saves the rest",
     ["old", "damaged"],
   );
   assert.match(await rescue(cluster), /^a c; .*the keys from "b".*the last log entry of shard 1/);
+});
+
+test("a lone node that damage has stopped within an entry stores no part of it", async () => {
+  const { cluster, flip } = await damagedLeader(1, true);
+  // Without an earlier change, the replica would have no reason to write its state.
+  await put(cluster, "n1", "d", "new");
+  // The two writes share an entry, which changes c before it needs b.
+  const write = ({ router }: ClusterNode) => {
+    const writing = [make.put("c", "half"), make.put("b", "new")].map((command) =>
+      router.execute(command.key, command, cluster.context("n1"), null),
+    );
+    flip();
+    return Promise.allSettled(writing);
+  };
+  await cluster.run("n1", write, 60_000);
+  await cluster.pass(5000);
+  assert.equal(await get(cluster, "n1", "c", true), "half");
+  const rows = cluster.machine("n1").disk.rows();
+  const countOf = (value: string) =>
+    rows.filter(([, row]) => Buffer.from(row).includes(value)).length;
+  assert.deepEqual([countOf("old"), countOf("half")], [3, 0]);
 });
 
 /** Starts a lone node with a TTL group, two large values and a namespace. */
