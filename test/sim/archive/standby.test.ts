@@ -151,7 +151,7 @@ test("shards refuse a deletion that a node has accepted before the next step", a
   await scene.write({ a: "2", "shop:a": "2" });
   await scene.reaches();
   // The node still has the mark of that time.
-  const stale = context.mock.getter(cluster.node("n1").restorer, "mark", () => marks[1] ?? null);
+  const stale = context.mock.getter(cluster.node("n1").meta, "restore", () => marks[1] ?? null);
   for (const request of deletions.slice(0, 2)) {
     assert.match(
       String(await scene.ended(scene.send(request))),
@@ -506,6 +506,13 @@ test("a standby stays closed if a shard goes back into a restore before a remova
   await scene.reaches();
   second.kill();
   await staysClosed(scene);
+});
+
+test("the plan of a standby's recovery says that its keys are loaded again", async () => {
+  const { replicator, cluster } = await Scene.start(numbered(20, "1"), { nodes: 5 });
+  replicator.kill();
+  await arrange(cluster, [ShardId(1)]);
+  assert.match(lossOf(await lose(cluster), ShardId(1)), /^keys of the standby.*loads again$/);
 });
 
 test("after a promotion, the plan of a recovery names only the later writes", async () => {
