@@ -98,13 +98,18 @@ def test_calls_with_different_tokens_share_no_request(proxy, key):
             return asyncio.current_task().get_name()
 
         async with flotilla.AsyncClient(proxy.url, token=token, timeout=PATIENCE) as client:
-            adds = [asyncio.create_task(client.enqueue(key, "x"), name=each) for each in "aaabb"]
-            await asyncio.wait(adds)
-            return [each.exception() for each in adds]
+            # A call that meets no other goes alone, so each token has many.
+            adds = (asyncio.create_task(client.enqueue(key, each), name=each) for each in "ab" * 16)
+            await asyncio.gather(*adds)
 
     asyncio.run(main())
-    together = [piece for piece in proxy.requests if piece.startswith(b"POST /v1/combined")]
-    assert sorted(re.search(rb"Bearer (.)", piece)[1] for piece in together) == [b"a", b"b"]
+    pairs = {
+        (re.search(rb"Bearer (.)", piece)[1], value)
+        for piece in proxy.requests
+        if piece.startswith(b"POST /v1/combined")
+        for value in re.findall(rb"}\n(.)\n", piece)
+    }
+    assert pairs == {(b"a", b"a"), (b"b", b"b")}
 
 
 def test_a_worker_shares_takes_and_finishes_and_holds_only_jobs_that_run(
