@@ -51,7 +51,6 @@ export async function openState(
   let state: LevelDatabase | null = null;
   try {
     state = await openDatabase(options, { store, sizes, identity, damage, verifier, returned });
-    state.verifier = verifier;
     await verifier.attach();
     damage.checkCurrent();
     await state.markEnd();
@@ -84,7 +83,11 @@ export async function openDatabase(
 ): Promise<LevelDatabase> {
   const isNew = identity?.isComplete !== true;
   const open = (): Promise<LevelDatabase> =>
-    LevelDatabase.open(store, { ...sizes, createIfMissing: isNew || damage.covers(instanceKey) });
+    LevelDatabase.open(store, {
+      ...sizes,
+      verifier,
+      createIfMissing: isNew || damage.covers(instanceKey),
+    });
   if (isNew) {
     return open();
   }
@@ -131,7 +134,7 @@ async function guessVoters(
 }
 
 /** The memory of one database. */
-export type DatabaseSizes = Omit<LevelDatabaseOptions, "createIfMissing"> & {
+export type DatabaseSizes = Omit<LevelDatabaseOptions, "createIfMissing" | "verifier"> & {
   writeBufferBytes: number;
 };
 

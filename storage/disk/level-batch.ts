@@ -1,6 +1,7 @@
 import type { ChainedBatch } from "classic-level";
 import type { DatabaseBatch } from "./database.ts";
 import type { GarbageMap } from "./garbage-map.ts";
+import { hashOfKey, type KeyHashes } from "./key-hashes.ts";
 import type { Level } from "./level.ts";
 import type { LevelWrites } from "./level-writes.ts";
 
@@ -12,16 +13,14 @@ export class LevelBatch implements DatabaseBatch {
   readonly #chained: ChainedBatch<Level, Uint8Array, Uint8Array>;
   readonly #writes: LevelWrites;
   readonly #garbage: GarbageMap;
+  readonly #keys: KeyHashes | null;
   #bytes = overheadBytes.batch;
 
-  constructor(
-    chained: ChainedBatch<Level, Uint8Array, Uint8Array>,
-    writes: LevelWrites,
-    garbage: GarbageMap,
-  ) {
+  constructor(writes: LevelWrites, garbage: GarbageMap) {
     this.#garbage = garbage;
-    this.#chained = chained;
+    this.#chained = writes.newBatch();
     this.#writes = writes;
+    this.#keys = writes.newKeys();
   }
 
   get size(): number {
@@ -31,16 +30,18 @@ export class LevelBatch implements DatabaseBatch {
   put(key: Uint8Array, value: Uint8Array): void {
     this.#garbage.putting(key, value.length);
     this.#chained.put(key, value);
+    this.#keys?.add(hashOfKey(key));
     this.#bytes += overheadBytes.operation + key.length + value.length;
   }
 
   del(key: Uint8Array): void {
     this.#garbage.deleting(key);
     this.#chained.del(key);
+    this.#keys?.add(hashOfKey(key));
     this.#bytes += overheadBytes.operation + key.length;
   }
 
   write(sync: boolean): Promise<void> {
-    return this.#writes.write(this.#chained, sync, this.#bytes);
+    return this.#writes.write(this.#chained, this.#keys, sync, this.#bytes);
   }
 }

@@ -8,6 +8,7 @@ import type {
 import { type StoreFailure, storeFailure } from "./failure.ts";
 import { GarbageMap } from "./garbage-map.ts";
 import { keyAfter } from "./key-ranges.ts";
+import { KeyReads } from "./key-reads.ts";
 import { endKey } from "./keys.ts";
 import { Level } from "./level.ts";
 import { LevelBatch } from "./level-batch.ts";
@@ -15,7 +16,7 @@ import { LevelIterator } from "./level-iterator.ts";
 import { atThisMoment } from "./level-moment.ts";
 import { LevelTables } from "./level-tables.ts";
 import { type LevelHealth, LevelWrites } from "./level-writes.ts";
-import type { LostRanges, ReadVerifier } from "./lost-ranges.ts";
+import { DamagedRead, type LostRanges, type ReadVerifier } from "./lost-ranges.ts";
 import { blockingDiskReads, ReadAhead } from "./read-ahead.ts";
 
 /** Options for opening LevelDB. */
@@ -37,6 +38,11 @@ export interface LevelDatabaseOptions {
   readonly cacheBytes?: number | undefined;
   /** Maximum number of open files. LevelDB keeps the index and filter of each in memory. */
   readonly openFilesMax?: number | undefined;
+  /**
+   * Reads and verifies the tables. The database closes it. Absent if the readers of this database
+   * notice missing and old records by themselves, and seldom read single keys.
+   */
+  readonly verifier?: ReadVerifier | undefined;
 }
 
 /** Number of keys that `clear` deletes at a time. Other writes wait about a millisecond. */
@@ -54,14 +60,15 @@ export class LevelDatabase implements Database {
       atThisMoment(this.#level, (snapshot) =>
         this.#level.hasMany(keys, { snapshot, fillCache: false }),
       ),
+    needsDisk: (key) => this.#reads?.needsDisk(key) ?? true,
     clock: () => performance.now(),
     diskReads: blockingDiskReads,
   });
   readonly garbage = new GarbageMap((key) => this.#lengthOf(key));
   readonly tables: LevelTables;
-  /** Null if the readers of this database notice missing and old records by themselves. */
-  verifier: ReadVerifier | null = null;
   readonly #level: Level;
+  #verifier: ReadVerifier | null;
+  #reads: KeyReads | null;
   readonly #writes: LevelWrites;
   readonly #steps = new Set<Promise<unknown>>();
   #lasting: readonly LevelIterator[] = [];
@@ -79,10 +86,12 @@ export class LevelDatabase implements Database {
       (this.#failure ??= storeFailure(`${doing} the store in ${this.path}`, error)),
   };
 
-  private constructor(level: Level) {
+  private constructor(level: Level, verifier: ReadVerifier | null) {
     this.#level = level;
-    this.#writes = new LevelWrites(level, this.#health);
-    const freed = async (): Promise<void> => this.verifier?.idle();
+    this.#verifier = verifier;
+    this.#reads = verifier && new KeyReads(level, verifier);
+    this.#writes = new LevelWrites(level, this.#health, this.#reads);
+    const freed = async (): Promise<void> => this.#verifier?.idle();
     this.tables = new LevelTables({ level, writes: this.#writes, freed });
   }
 
@@ -105,7 +114,7 @@ export class LevelDatabase implements Database {
     } catch (error) {
       throw storeFailure(`opening the store in ${path}`, error);
     }
-    return new LevelDatabase(level);
+    return new LevelDatabase(level, options.verifier ?? null);
   }
 
   /**
@@ -145,32 +154,37 @@ export class LevelDatabase implements Database {
   }
 
   get lost(): LostRanges | undefined {
-    return this.verifier?.lost;
+    return this.#verifier?.lost;
   }
 
   getSync(key: Uint8Array): Uint8Array | undefined {
     const startedMs = performance.now();
-    // Verifying first also spares LevelDB bytes on which it would abort the process.
-    this.verifier?.verifyKey(key, startedMs);
-    let value: Uint8Array | undefined;
-    try {
-      value = this.#level.getSync(key);
-    } catch (error) {
-      this.suspect(key);
-      throw this.#health.poison("reading from", error);
-    }
+    const value = this.#read(key, startedMs);
     this.readAhead.blocked(performance.now() - startedMs);
     return value;
   }
 
+  #read(key: Uint8Array, nowMs: number): Uint8Array | undefined {
+    try {
+      return this.#reads === null ? this.#level.getSync(key) : this.#reads.get(key, nowMs);
+    } catch (error) {
+      throw error instanceof DamagedRead ? error : this.#health.poison("reading from", error);
+    }
+  }
+
   suspect(key: Uint8Array): void {
-    this.verifier?.verifyAgain({ gte: key, lt: keyAfter(key) });
+    this.#verifier?.verifyAgain({ gte: key, lt: keyAfter(key) });
   }
 
   iterate(range: KeyRange, options: IterateOptions = {}): DatabaseIterator {
     try {
-      const { verifier } = this;
-      const host = { level: this.#level, verifier, health: this.#health, steps: this.#steps };
+      const host = {
+        level: this.#level,
+        verifier: this.#verifier,
+        health: this.#health,
+        steps: this.#steps,
+        has: (key: Uint8Array) => this.#read(key, performance.now()) !== undefined,
+      };
       const iterator = new LevelIterator(host, range, options);
       if (options.isLasting === true) {
         this.#lasting = [...this.#lasting.filter(({ isOpen }) => isOpen), iterator];
@@ -192,12 +206,7 @@ export class LevelDatabase implements Database {
   }
 
   batch(): DatabaseBatch {
-    this.#health.checkUsable();
-    try {
-      return new LevelBatch(this.#level.batch(), this.#writes, this.garbage);
-    } catch (error) {
-      throw this.#health.poison("writing to", error);
-    }
+    return new LevelBatch(this.#writes, this.garbage);
   }
 
   /** The binding's own `clear` makes many writes in one operation; see level-moment.ts. */
@@ -235,21 +244,23 @@ export class LevelDatabase implements Database {
       await this.#writes.idle();
       await Promise.allSettled(this.#steps);
       await this.#level.close();
-      const { verifier } = this;
-      this.verifier = null;
+      const verifier = this.#verifier;
+      this.#verifier = null;
+      this.#reads = null;
       await verifier?.close();
     } catch (error) {
       throw this.#health.poison("closing", error);
     }
   }
 
-  /**
-   * Returns 0 if the key cannot be read. Only a read that needs the value stops the database. This
-   * read is not verified, so its blocks must stay out of LevelDB's cache.
-   */
+  /** Returns 0 if the key cannot be read. Only a read that needs the value stops the database. */
   #lengthOf(key: Uint8Array): number {
     try {
-      return this.#level.getSync(key, { fillCache: false })?.length ?? 0;
+      const value =
+        this.#reads === null
+          ? this.#level.getSync(key, { fillCache: false })
+          : this.#reads.get(key, performance.now());
+      return value?.length ?? 0;
     } catch {
       return 0;
     }

@@ -11,6 +11,8 @@ import type { LevelHealth } from "./level-writes.ts";
 import { overlaps, type ReadVerifier } from "./lost-ranges.ts";
 
 const noBytes = new Uint8Array(0);
+/** One more than the records that one damaged key can change, because they share its bytes. */
+const straysMax = 17;
 
 interface IteratorHost {
   readonly level: Level;
@@ -18,6 +20,8 @@ interface IteratorHost {
   readonly health: LevelHealth;
   /** The steps in progress. Each needs several calls of the binding, so closing waits for them. */
   readonly steps: Set<Promise<unknown>>;
+  /** Returns whether the database has a key now. */
+  readonly has: (key: Uint8Array) => boolean;
 }
 
 /**
@@ -34,6 +38,8 @@ export class LevelIterator implements DatabaseIterator {
   #names: LevelCursor<string> | null = null;
   /** Finds the first key above a range that is read in reverse; see `#verifyApproach`. */
   #above: LevelCursor<Uint8Array> | null = null;
+  /** Finds the keys behind a step, also outside of the range; see `#verifyDetour`. */
+  #beyond: LevelCursor<Uint8Array> | null = null;
   readonly #options: IterateOptions;
   readonly #host: IteratorHost;
   /** The part of the range that no step has passed yet. */
@@ -64,6 +70,13 @@ export class LevelIterator implements DatabaseIterator {
       if (reverse === true && verifier !== null) {
         const above = { gte: range.lt, lt: allKeys.lt };
         this.#above = new LevelCursor(level, snapshot, { range: above, keysOnly: true });
+      }
+      if (verifier !== null) {
+        this.#beyond = new LevelCursor(level, snapshot, {
+          range: allKeys,
+          reverse,
+          keysOnly: true,
+        });
       }
       return new LevelCursor(level, snapshot, how);
     });
@@ -96,7 +109,7 @@ export class LevelIterator implements DatabaseIterator {
     if (this.#step !== null) {
       await Promise.allSettled([this.#step]);
     }
-    for (const cursor of [this.#first, this.#names, this.#above, this.#cursor]) {
+    for (const cursor of [this.#first, this.#names, this.#above, this.#beyond, this.#cursor]) {
       if (cursor !== null) {
         await cursor.close();
       }
@@ -128,7 +141,7 @@ export class LevelIterator implements DatabaseIterator {
   async #nextPairs(count: number): Promise<readonly DatabasePair[]> {
     const read = this.#readPairs(count);
     const pairs = await (this.#above === null ? read : this.#verifyApproach(this.#above, read));
-    this.#pass(pairs.at(-1)?.[0]);
+    await this.#pass(pairs.slice(-straysMax).map(([key]) => key));
     const { keysOnly } = this.#options;
     return keysOnly === true ? pairs.map(([key]) => [key, noBytes]) : (pairs as DatabasePair[]);
   }
@@ -139,8 +152,10 @@ export class LevelIterator implements DatabaseIterator {
       const rows = await this.#tryFast(this.#names, count);
       const names = rows && namesOf(rows, prefix);
       if (names !== null) {
-        const last = names.slice(-1).map((name) => Buffer.from(name, "latin1"));
-        this.#pass(last.length === 0 ? undefined : Buffer.concat([prefix, ...last]));
+        const start = latin1Of(prefix);
+        await this.#pass(
+          names.slice(-straysMax).map((name) => Buffer.from(start + name, "latin1")),
+        );
         return names;
       }
       await this.#names.close();
@@ -241,8 +256,53 @@ export class LevelIterator implements DatabaseIterator {
     return step;
   }
 
-  /** Verifies and passes the keys of a step, which has ended with `last` or with the range. */
-  #pass(last: Uint8Array | undefined): void {
+  /**
+   * LevelDB passes deleted keys without regard to the range, and a damaged key among them can seem
+   * to belong to the range. The step then ends with such stray keys, which show nothing of the
+   * blocks that it has read. So the blocks up to the next real key are verified.
+   */
+  async #verifyDetour(beyond: LevelCursor<Uint8Array>, keys: readonly Uint8Array[]): Promise<void> {
+    const from = keys.reduce((one, other) => (this.#isBefore(one, other) ? other : one));
+    let reached: Uint8Array | null = from;
+    for (let read = 0; read < straysMax && reached !== null; read++) {
+      const rows: CursorRow<Uint8Array>[] = await beyond
+        .read(1, read === 0 ? from : null)
+        .catch(() => []);
+      const key = rows[0]?.[0] ?? null;
+      if (key === null || this.#isBefore(reached, key)) {
+        reached = key;
+        if (key !== null && this.#host.has(key)) {
+          break;
+        }
+      }
+    }
+    this.#host.verifier?.verifyRange(
+      this.#options.reverse === true
+        ? { gte: reached ?? allKeys.gte, lt: keyAfter(from) }
+        : { gte: from, lt: reached === null ? allKeys.lt : keyAfter(reached) },
+    );
+  }
+
+  /** Returns whether the last keys of a step are in order, and the last one exists. */
+  #endsRightly(keys: readonly Uint8Array[], last: Uint8Array): boolean {
+    return (
+      keys.every((key, at) => at === keys.length - 1 || this.#isBefore(key, last)) &&
+      overlaps(this.#rest, { gte: last, lt: keyAfter(last) }) &&
+      this.#host.has(last)
+    );
+  }
+
+  #isBefore(one: Uint8Array, other: Uint8Array): boolean {
+    return Buffer.compare(one, other) === (this.#options.reverse === true ? 1 : -1);
+  }
+
+  /** Verifies and passes the keys of a step, which has ended with `keys` or with the range. */
+  async #pass(keys: readonly Uint8Array[]): Promise<void> {
+    const last = keys.at(-1);
+    // The key may also have been deleted since the moment of this iterator.
+    if (this.#beyond !== null && last !== undefined && !this.#endsRightly(keys, last)) {
+      await this.#verifyDetour(this.#beyond, keys);
+    }
     const { passed, rest } = this.#split(last);
     this.#host.verifier?.verifyRange(passed);
     this.#rest = rest;

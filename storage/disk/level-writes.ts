@@ -2,6 +2,8 @@ import { randomBytes } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { ChainedBatch } from "classic-level";
 import type { KeyRange } from "./database.ts";
+import { hashOfKey, KeyHashes } from "./key-hashes.ts";
+import type { KeyReads } from "./key-reads.ts";
 import type { Level } from "./level.ts";
 import { LogSpace, newestLogIn } from "./log-space.ts";
 
@@ -25,7 +27,8 @@ export class LevelWrites {
   writtenBytes = 0;
   readonly #level: Level;
   readonly #health: LevelHealth;
-  readonly #logSpace: LogSpace;
+  readonly #reads: KeyReads | null;
+  readonly #logSpace: LogSpace | null;
   readonly #waiting: (() => void)[] = [];
   #isBusy = false;
   /**
@@ -36,19 +39,30 @@ export class LevelWrites {
   readonly #anchors = new Set<Uint8Array>();
   #compactions = 0;
 
-  constructor(level: Level, health: LevelHealth) {
+  /** @param reads learns the keys of each write */
+  constructor(level: Level, health: LevelHealth, reads: KeyReads | null) {
     this.#level = level;
     this.#health = health;
-    this.#logSpace = new LogSpace(level.location, () => this.#compactions === 0);
+    this.#reads = reads;
+    // Zeros would hide from `reads` that the log grows. No client waits for such a database.
+    this.#logSpace =
+      reads === null ? new LogSpace(level.location, () => this.#compactions === 0) : null;
+  }
+
+  /** Returns an empty set for the keys of a write, or null if no reader needs them. */
+  newKeys(): KeyHashes | null {
+    return this.#reads === null ? null : new KeyHashes();
   }
 
   /**
    * Writes a batch. Rejects if the database has failed before or meanwhile.
    *
+   * @param keys from `newKeys`, with all keys of the batch
    * @param bytes approximate size of the write in LevelDB's log
    */
   write(
     batch: ChainedBatch<Level, Uint8Array, Uint8Array>,
+    keys: KeyHashes | null,
     sync: boolean,
     bytes: number,
   ): Promise<void> {
@@ -56,16 +70,32 @@ export class LevelWrites {
       for (const anchor of this.#anchors) {
         batch.del(anchor);
       }
-      return batch.write({ sync });
+      // An anchor need not be among the keys, because it is missing in every table, too.
+      return keys === null || this.#reads === null
+        ? batch.write({ sync })
+        : this.#reads.track(keys, () => batch.write({ sync }));
     }, bytes);
   }
 
   /** Deletes keys in one write of upkeep. Rejects like `write`. */
-  delete(keys: readonly Uint8Array[], sync: boolean): Promise<void> {
-    return this.#run(() => {
-      const deletions = [...keys, ...this.#anchors].map((key) => ({ type: "del" as const, key }));
-      return this.#level.batch(deletions, { sync });
-    }, 0);
+  async delete(keys: readonly Uint8Array[], sync: boolean): Promise<void> {
+    const batch = this.newBatch();
+    const hashes = this.newKeys();
+    for (const key of keys) {
+      batch.del(key);
+      hashes?.add(hashOfKey(key));
+    }
+    await this.write(batch, hashes, sync, 0);
+  }
+
+  /** Returns an empty batch of the binding. Throws if the database has failed or is closed. */
+  newBatch(): ChainedBatch<Level, Uint8Array, Uint8Array> {
+    this.#health.checkUsable();
+    try {
+      return this.#level.batch();
+    } catch (error) {
+      throw this.#health.poison("writing to", error);
+    }
   }
 
   async #run(write: () => Promise<void>, bytes: number): Promise<void> {
@@ -78,7 +108,7 @@ export class LevelWrites {
       await write();
       if (bytes > 0) {
         this.writtenBytes += bytes;
-        this.#logSpace.wrote(bytes);
+        this.#logSpace?.wrote(bytes);
       }
     } catch (error) {
       throw this.#health.poison("writing to", error);

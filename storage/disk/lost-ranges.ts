@@ -1,6 +1,7 @@
 import type { ConfinedDamage } from "../../cluster/multiraft/replica/confined-damage.ts";
 import type { KeyRange } from "./database.ts";
 import { StoreFailure } from "./failure.ts";
+import { keyAfter } from "./key-ranges.ts";
 
 /** A range of keys whose records cannot be trusted, because a file is damaged. */
 export interface LostRange extends KeyRange {
@@ -52,13 +53,30 @@ export class LostRanges {
       throw new DamagedRead(lowest);
     }
   }
+
+  /** Like `refuse`, for one key. */
+  refuseKey(key: Uint8Array): void {
+    if (this.all.length > 0) {
+      this.refuse({ gte: key, lt: keyAfter(key) });
+    }
+  }
 }
 
 /** Verifies the files behind the reads of a database. Its methods throw `DamagedRead`. */
 export interface ReadVerifier {
   readonly lost: LostRanges;
-  /** @param nowMs the time of `performance.now` */
-  verifyKey(key: Uint8Array, nowMs: number): void;
+  /** The writes of all earlier logs of LevelDB are in the tables that `readKey` reads. */
+  readonly firstLog: number;
+  /** Notices new and replaced tables, and moves `firstLog` on. */
+  follow(): void;
+  /**
+   * Returns the value that the tables have for a key.
+   *
+   * @param nowMs the time of `performance.now`
+   */
+  readKey(key: Uint8Array, nowMs: number): Uint8Array | undefined;
+  /** Returns false if `readKey` would certainly read no file. Reads none itself. */
+  mayHaveKey(key: Uint8Array): boolean;
   verifyRange(range: KeyRange): void;
   /** Like `verifyRange`, but also for blocks that were just verified. Call it after an error. */
   verifyAgain(range: KeyRange): void;

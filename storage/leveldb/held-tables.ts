@@ -9,34 +9,31 @@ import {
   renameSync,
   rmSync,
 } from "node:fs";
-import { readdir, readFile, rm } from "node:fs/promises";
+import { readdir, readFile, rm, unlink } from "node:fs/promises";
 import { join } from "node:path";
+import { assert } from "../../cluster/assert.ts";
 import type { KeyRange } from "../disk/database.ts";
-import { allKeys, keyAfter } from "../disk/key-ranges.ts";
 import { LevelDatabase } from "../disk/level-database.ts";
 import { logBlockBytes, readLevelLog } from "./level-log.ts";
 import {
   currentManifest,
   damagedFile,
   type LiveTable,
+  type ManifestEdit,
   readEdit,
   sharedBordersOf,
 } from "./level-manifest.ts";
 import { TableChecker, tablePath } from "./table-checker.ts";
+import { type HeldTable, spanOf, TableLevels } from "./table-levels.ts";
+import type { TableChange } from "./verified-tables.ts";
 
 /** Name of the folder in a store that has a second link to each table. */
 export const heldFolder = "held";
 
-/** A table whose file stays readable after LevelDB has deleted it. */
-export interface HeldTable extends LiveTable {
-  /** The second link. On a file system without hard links, it is LevelDB's own file. */
-  readonly path: string;
-}
-
 /** The callbacks of `HeldTables`. */
 export interface TableEvents {
-  /** Called with a table that a compaction has read, and with the keys of the whole compaction. */
-  readonly onCompacted: (table: HeldTable, keys: KeyRange) => void;
+  /** Called with each record of the manifest. The inputs stay readable until `release`. */
+  readonly onChange: (change: TableChange) => void;
   /** Called with a key whose versions a compaction has written to two tables. */
   readonly onSplit: (key: Uint8Array) => void;
 }
@@ -46,16 +43,16 @@ export interface TableEvents {
  * there before it takes effect, so the list is never behind a read that has already ended.
  */
 export class HeldTables {
+  /** The tables that LevelDB has now. */
+  readonly levels = new TableLevels();
   readonly #store: string;
   readonly #events: TableEvents;
-  readonly #live = new Map<number, HeldTable>();
-  /** The tables of each level, ordered by their largest keys. Only those of level 0 overlap. */
-  readonly #levels: HeldTable[][] = [];
-  /** Tables that compactions have read, until `release`. */
-  readonly #compacted = new Set<HeldTable>();
   #manifest: { readonly file: number; readonly path: string } | null = null;
   /** Offset in the manifest at which the next record begins. */
   #end = 0;
+  #firstLog = 0;
+  /** True while records are being applied. After an exception there, no later one may follow. */
+  #isApplying = false;
 
   /** The caller must have the lock of the store, or have checked that nobody has. */
   constructor(store: string, events: TableEvents) {
@@ -82,105 +79,49 @@ export class HeldTables {
     if (damagedAt !== null) {
       throw damagedFile(path, `wrong checksum at byte ${start + damagedAt}`);
     }
+    const edits = records.map((record) => readEdit(record, path));
+    assert(!this.#isApplying, `a record of ${path} was left out`);
+    this.#isApplying = true;
     this.#end = start + end;
-    for (const record of records) {
-      const { added, deleted } = readEdit(record, path);
-      const gone = deleted.flatMap((number) => this.#live.get(number) ?? []);
-      // A table that moves to another level is deleted and added.
-      const inputs = gone.filter(({ number }) => !added.some((each) => each.number === number));
-      inputs.forEach((table) => this.#remove(table));
-      added.forEach((table) => this.hold(table));
-      for (const table of inputs) {
-        this.#compacted.add(table);
-        this.#events.onCompacted(table, spanOf(inputs));
-      }
+    for (const edit of edits) {
+      const inputs = inputsOf(edit).flatMap((number) => this.levels.get(number) ?? []);
+      inputs.forEach(({ number }) => this.levels.remove(number));
+      const added = edit.added.map((table) => this.hold(table));
+      const isMove = inputs.length === 0 && edit.deleted.length > 0;
+      this.#firstLog = edit.logNumber ?? this.#firstLog;
+      this.#events.onChange({ added, inputs, isMove, firstLog: this.#firstLog });
       if (inputs.length > 0) {
         sharedBordersOf(added).forEach(this.#events.onSplit);
       }
     }
+    this.#isApplying = false;
   }
 
   /** Adds a table, or changes its level. */
   hold(table: LiveTable): HeldTable {
-    const known = this.#live.get(table.number);
-    if (known !== undefined) {
-      this.#remove(known);
-    }
-    const held = { ...table, path: known?.path ?? this.#link(table) };
-    const level = (this.#levels[table.level] ??= []);
-    level.splice(firstReaching(level, table.largest), 0, held);
-    this.#live.set(table.number, held);
+    const held = { ...table, path: this.levels.get(table.number)?.path ?? this.#link(table) };
+    this.levels.add(held);
     return held;
   }
 
-  table(number: number): HeldTable | null {
-    return this.#live.get(number) ?? null;
+  /** Frees the space of a table that a compaction has read. Never rejects. */
+  release(table: HeldTable): Promise<void> {
+    // The next start deletes a link that could not be deleted now.
+    return unlink(this.#linkOf(table)).catch(() => {});
   }
 
-  /**
-   * Returns the tables that an iterator over the range reads, also those that are not released yet.
-   * It looks at all of level 0, and in the other levels at the next table on each side.
-   */
-  around({ gte, lt }: KeyRange): readonly HeldTable[] {
-    const live = this.#levels.flatMap((level, depth) =>
-      depth === 0
-        ? level
-        : level.slice(Math.max(firstReaching(level, gte) - 1, 0), firstReaching(level, lt) + 2),
-    );
-    return this.#compacted.size === 0 ? live : [...live, ...this.#compacted];
-  }
-
-  /** Returns the keys of a table together with the nearest keys of its neighbours in its level. */
-  reachOf(table: HeldTable): KeyRange {
-    const level = (table.level > 0 ? this.#levels[table.level] : undefined) ?? [];
-    const before = level.findLast(({ largest }) => compare(largest, table.smallest) < 0);
-    const after = level.find(({ smallest }) => compare(smallest, table.largest) > 0);
-    return {
-      gte: before?.largest ?? allKeys.gte,
-      lt: after === undefined ? allKeys.lt : keyAfter(after.smallest),
-    };
-  }
-
-  /** Returns the tables that may have the key, also those that are not released yet. */
-  holding(key: Uint8Array): readonly HeldTable[] {
-    const found: HeldTable[] = [];
-    this.#levels.forEach((level, depth) => {
-      for (let at = firstReaching(level, key), table; (table = level[at]) !== undefined; at++) {
-        if (compare(table.smallest, key) <= 0) {
-          found.push(table);
-        } else if (depth > 0 && compare(table.smallest, table.largest) < 0) {
-          // A table with versions of only one key may stand before another that ends with that key.
-          break;
-        }
-      }
-    });
-    for (const table of this.#compacted) {
-      if (compare(table.smallest, key) <= 0 && compare(table.largest, key) >= 0) {
-        found.push(table);
-      }
-    }
-    return found;
-  }
-
-  /** Frees the space of a table that a compaction has read. */
-  async release(table: HeldTable): Promise<void> {
-    this.#compacted.delete(table);
-    await rm(this.#linkOf(table), { force: true });
-  }
-
-  async close(): Promise<void> {
+  /** Stops following. The links stay. */
+  detach(): void {
     if (this.#manifest !== null) {
       closeSync(this.#manifest.file);
       this.#manifest = null;
     }
-    restoreDeleted(this.#store);
-    await rm(join(this.#store, heldFolder), { recursive: true, force: true });
   }
 
-  #remove(table: HeldTable): void {
-    const level = this.#levels[table.level] ?? [];
-    level.splice(level.indexOf(table), 1);
-    this.#live.delete(table.number);
+  /** Deletes all links. Call when LevelDB has closed the store. */
+  async releaseAll(): Promise<void> {
+    restoreDeleted(this.#store);
+    await rm(join(this.#store, heldFolder), { recursive: true, force: true });
   }
 
   #linkOf({ number }: LiveTable): string {
@@ -199,6 +140,11 @@ export class HeldTables {
       return original;
     }
   }
+}
+
+/** Returns the tables that a compaction has read. A table that only moves is deleted and added. */
+function inputsOf({ added, deleted }: ManifestEdit): readonly number[] {
+  return deleted.filter((number) => !added.some((each) => each.number === number));
 }
 
 /**
@@ -247,11 +193,9 @@ async function compactionsOf(store: string): Promise<readonly (readonly LiveTabl
   const path = await currentManifest(store);
   const known = new Map<number, LiveTable>();
   return readLevelLog(await readFile(path)).records.map((record) => {
-    const { added, deleted } = readEdit(record, path);
-    added.forEach((table) => known.set(table.number, table));
-    return deleted
-      .filter((number) => !added.some((each) => each.number === number))
-      .flatMap((number) => known.get(number) ?? []);
+    const edit = readEdit(record, path);
+    edit.added.forEach((table) => known.set(table.number, table));
+    return inputsOf(edit).flatMap((number) => known.get(number) ?? []);
   });
 }
 
@@ -267,46 +211,4 @@ function readFrom(file: number, start: number): Buffer {
       return Buffer.concat(blocks);
     }
   }
-}
-
-/** Returns the position of the first table whose largest key is not below `key`. */
-function firstReaching(level: readonly LiveTable[], key: Uint8Array): number {
-  let low = 0;
-  let high = level.length;
-  while (low < high) {
-    const middle = (low + high) >>> 1;
-    if (compare(level[middle]?.largest ?? key, key) < 0) {
-      low = middle + 1;
-    } else {
-      high = middle;
-    }
-  }
-  return low;
-}
-
-/** Like `Buffer.compare`, whose native call costs more than comparing two short keys. */
-function compare(one: Uint8Array, other: Uint8Array): number {
-  const length = Math.min(one.length, other.length);
-  for (let i = 0; i < length; i++) {
-    const difference = (one[i] ?? 0) - (other[i] ?? 0);
-    if (difference !== 0) {
-      return difference;
-    }
-  }
-  return one.length - other.length;
-}
-
-/** Returns whether the keys of a table overlap a range. */
-export function mayHaveKeys({ smallest, largest }: LiveTable, { gte, lt }: KeyRange): boolean {
-  return compare(smallest, lt) < 0 && compare(largest, gte) >= 0;
-}
-
-/** Returns the smallest range with all keys of these tables. */
-export function spanOf(tables: readonly LiveTable[]): KeyRange {
-  const lowest = (one: Uint8Array, other: Uint8Array) => (compare(one, other) < 0 ? one : other);
-  const highest = (one: Uint8Array, other: Uint8Array) => (compare(one, other) > 0 ? one : other);
-  return {
-    gte: tables.map(({ smallest }) => smallest).reduce(lowest),
-    lt: keyAfter(tables.map(({ largest }) => largest).reduce(highest)),
-  };
 }

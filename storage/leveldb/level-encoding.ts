@@ -17,6 +17,10 @@ export class LittleEndianReader {
     this.malformed = malformed;
   }
 
+  get offset(): number {
+    return this.#offset;
+  }
+
   get remaining(): number {
     return this.#bytes.length - this.#offset;
   }
@@ -67,10 +71,18 @@ export class LittleEndianReader {
 /**
  * Uncompresses data in Snappy's raw format (format_description.txt). The data consists of the
  * length of the result, then of literal bytes and of copies from the result so far.
+ *
+ * @param room receives the result, if it is large enough
  */
-export function snappyUncompress(bytes: Uint8Array, malformed: () => StoreFailure): Uint8Array {
+export function snappyUncompress(
+  bytes: Uint8Array,
+  malformed: () => StoreFailure,
+  room?: Buffer,
+): Uint8Array {
   const reader = new LittleEndianReader(bytes, malformed);
-  const result = Buffer.alloc(Math.min(reader.varint(), uncompressedBytesMax));
+  const size = Math.min(reader.varint(), uncompressedBytesMax);
+  const result =
+    room !== undefined && size <= room.length ? room.subarray(0, size) : Buffer.alloc(size);
   let length = 0;
   for (let at = bytes.length - reader.remaining; at < bytes.length;) {
     const tag = bytes[at++] ?? 0;
@@ -91,6 +103,11 @@ export function snappyUncompress(bytes: Uint8Array, malformed: () => StoreFailur
     if (!isInSource || at > bytes.length || length + count > result.length) {
       throw malformed();
     }
+    if (kind === 0 && count >= nativeCopyBytesMin) {
+      result.set(bytes.subarray(from, at), length);
+      length += count;
+      continue;
+    }
     for (const end = length + count; length < end;) {
       result[length++] = source[from++] ?? 0;
     }
@@ -100,6 +117,9 @@ export function snappyUncompress(bytes: Uint8Array, malformed: () => StoreFailur
   }
   return result;
 }
+
+/** Length from which a native copy is faster than a loop. */
+const nativeCopyBytesMin = 64;
 
 /**
  * Maximum size of an uncompressed block. Index blocks have only some kilobytes. The limit prevents

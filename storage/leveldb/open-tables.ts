@@ -1,5 +1,5 @@
 import { closeSync, openSync } from "node:fs";
-import type { HeldTable } from "./held-tables.ts";
+import type { HeldTable } from "./table-levels.ts";
 
 /**
  * Keeps the files of some tables open, because opening one costs as much as verifying a block. If

@@ -6,7 +6,7 @@ import { storeFailure } from "../disk/failure.ts";
 import { keyAfter, latin1Of } from "../disk/key-ranges.ts";
 import { logsIn } from "../disk/log-space.ts";
 import { type LostRanges, overlaps } from "../disk/lost-ranges.ts";
-import { mayHaveKeys } from "./held-tables.ts";
+import { mayHaveKeys } from "./table-levels.ts";
 import { LittleEndianReader, sequenceBytes, varint } from "./level-encoding.ts";
 import { encodeLevelLog, readLevelLog } from "./level-log.ts";
 import { damagedFile, type LiveTable, readManifest, sharedBordersOf } from "./level-manifest.ts";

@@ -6,7 +6,7 @@ import { logsIn } from "../disk/log-space.ts";
 import { DamagedRead } from "../disk/lost-ranges.ts";
 import { allKeys } from "../disk/key-ranges.ts";
 import { endKey } from "../disk/keys.ts";
-import { spanOf } from "./held-tables.ts";
+import { spanOf } from "./table-levels.ts";
 import { readLevelLog } from "./level-log.ts";
 import { dropTables, type LevelManifest, readManifest, restoreCurrent } from "./level-manifest.ts";
 import { withRepairLock } from "./repair-lock.ts";

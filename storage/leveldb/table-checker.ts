@@ -104,7 +104,8 @@ export function rootsOf(footer: Buffer, path: string): readonly [BlockHandle, Bl
 /** Length of the type of compression and the checksum after each block. */
 export const blockTrailerBytes = 5;
 
-function checkBlock(
+/** Throws StoreFailure `corrupt` if a block is damaged. `bytes` begin at the offset `base`. */
+export function checkBlock(
   bytes: Buffer,
   { offset, size }: BlockHandle,
   path: string,
@@ -126,11 +127,15 @@ export function readBlock(bytes: Buffer, handle: BlockHandle, path: string, base
   return unpackBlock(bytes.subarray(start), handle.size, path);
 }
 
-/** Like `readBlock` for the block at the start of `stored`, but ignores its checksum. */
-export function unpackBlock(stored: Buffer, size: number, path: string): Uint8Array {
+/**
+ * Like `readBlock` for the block at the start of `stored`, but ignores its checksum.
+ *
+ * @param room receives a compressed block, if it is large enough
+ */
+export function unpackBlock(stored: Buffer, size: number, path: string, room?: Buffer): Uint8Array {
   const content = stored.subarray(0, size);
   return stored[size] === 1
-    ? snappyUncompress(content, () => damagedFile(path, "a block cannot be uncompressed"))
+    ? snappyUncompress(content, () => damagedFile(path, "a block cannot be uncompressed"), room)
     : content;
 }
 

@@ -1,5 +1,5 @@
 import type { KeyRange } from "../disk/database.ts";
-import type { HeldTable } from "./held-tables.ts";
+import type { HeldTable } from "./table-levels.ts";
 import { damagedFile } from "./level-manifest.ts";
 import type { OpenTables } from "./open-tables.ts";
 import { TableMap } from "./table-map.ts";
@@ -24,9 +24,9 @@ export interface BlockLoss {
 const noRanges: readonly BlockLoss[] = [];
 
 /**
- * Verifies the parts of one table that a read needs, and remembers when it has done so. Its methods
- * return the keys of the damaged blocks. They throw StoreFailure `corrupt` if the index or a filter
- * is damaged, and the errors of the file system.
+ * Reads and verifies the parts of one table, and remembers when it has verified them for a range.
+ * Its methods throw StoreFailure `corrupt` if the index or a filter is damaged, and the errors of
+ * the file system.
  */
 export class TableChecks {
   readonly #map: TableMap;
@@ -47,30 +47,38 @@ export class TableChecks {
     return this.#map.bytes + this.#verifiedMs.byteLength;
   }
 
-  ofKey(table: HeldTable, key: Uint8Array, time: CheckTime): readonly BlockLoss[] {
-    const block = this.#map.blockFor(key);
-    if (block === null) {
-      return noRanges;
-    }
-    this.#checkPart(table, filtersSlot, time);
-    return this.#checkBlocks(table, block, block, time);
+  /** Returns false if the table certainly has no record of the key. Reads no file. */
+  mayHave(key: Uint8Array, hash: number): boolean {
+    return this.#map.blockFor(key, hash) !== null;
   }
 
-  /** An iterator also looks at the records before and after its range. */
+  /**
+   * Returns the newest value of a key, null for a deletion, and undefined if the table has no
+   * record of it. Throws StoreFailure `corrupt` if the block is damaged.
+   *
+   * @param hash the `bloomHash` of the key
+   */
+  read(table: HeldTable, key: Uint8Array, hash: number): Uint8Array | null | undefined {
+    const block = this.#map.blockFor(key, hash);
+    return block === null ? undefined : this.#map.valueOf(this.#files.open(table), block, key);
+  }
+
+  /** Verifies the whole table in steps. Throws StoreFailure `corrupt` if any part is damaged. */
+  *ofAll(table: HeldTable): Generator<void> {
+    const time = { nowMs: performance.now(), trustedSinceMs: Infinity };
+    this.#checkRoots(table, time);
+    for (let block = 0; block < this.#map.blocks;) {
+      block = this.#map.verifyFrom(this.#files.open(table), block);
+      yield;
+    }
+  }
+
+  /** Returns the keys of the damaged blocks. An iterator also looks at the records beside its range. */
   ofRange(table: HeldTable, { gte, lt }: KeyRange, time: CheckTime): readonly BlockLoss[] {
     const map = this.#map;
     const first = Math.max(map.find(gte) - 1, 0);
     const last = Math.min(map.find(lt) + 1, map.blocks - 1);
-    return this.#checkBlocks(table, first, last, time);
-  }
-
-  #checkBlocks(
-    table: HeldTable,
-    first: number,
-    last: number,
-    time: CheckTime,
-  ): readonly BlockLoss[] {
-    this.#checkPart(table, indexSlot, time);
+    this.#checkRoots(table, time);
     let damaged = noRanges;
     for (let block = first; block <= last; block++) {
       if (!this.#isIntact(table, firstBlockSlot + block, time)) {
@@ -95,8 +103,8 @@ export class TableChecks {
     };
   }
 
-  #checkPart(table: HeldTable, slot: number, time: CheckTime): void {
-    if (!this.#isIntact(table, slot, time)) {
+  #checkRoots(table: HeldTable, time: CheckTime): void {
+    if (!this.#isIntact(table, indexSlot, time) || !this.#isIntact(table, filtersSlot, time)) {
       throw damagedFile(this.#name, "wrong checksum in its index or filter");
     }
   }

@@ -3,7 +3,7 @@ import type { KeyRange } from "../disk/database.ts";
 import type { StoreFailure } from "../disk/failure.ts";
 import { keyAfter } from "../disk/key-ranges.ts";
 import { covers } from "../disk/lost-ranges.ts";
-import { type BlockRecord, recordsOfBlock } from "./level-block.ts";
+import { type BlockRecord, findInBlock, recordsOfBlock } from "./level-block.ts";
 import { sequenceBytes } from "./level-encoding.ts";
 import { checksumOf } from "./level-log.ts";
 import { damagedFile, type LiveTable } from "./level-manifest.ts";
@@ -11,6 +11,7 @@ import {
   type BlockHandle,
   blockHandles,
   blockTrailerBytes,
+  checkBlock,
   footerBytes,
   readBlock,
   rootsOf,
@@ -20,6 +21,18 @@ import { TableIndex } from "./table-index.ts";
 
 /** Receives the blocks of all tables, unless they are larger. */
 const scratch = Buffer.allocUnsafeSlow(256 * 1024);
+/** Size of the blocks that one call of `verifyFrom` verifies. */
+const stepBytes = 2 * 1024 * 1024;
+
+/** The verified block of the last read of a key. Reads of neighbouring keys find it here. */
+const lastRead: { map: TableMap | null; block: number; content: Uint8Array } = {
+  map: null,
+  block: 0,
+  content: scratch,
+};
+/** Receives that block as it is stored, and uncompressed, unless it is larger. */
+const lastStored = Buffer.allocUnsafeSlow(64 * 1024);
+const lastUnpacked = Buffer.allocUnsafeSlow(64 * 1024);
 
 /**
  * A verified copy of the index and the Bloom filters of one table. It says which blocks LevelDB
@@ -77,12 +90,12 @@ export class TableMap {
    * Returns the block in which LevelDB looks for a key. Returns null if the table certainly has no
    * record with this key, not even a deletion.
    */
-  blockFor(key: Uint8Array): number | null {
+  blockFor(key: Uint8Array, hash: number = bloomHash(key)): number | null {
     const block = this.find(key);
-    return block < this.blocks && this.#passesFilter(block, key) ? block : null;
+    return block < this.blocks && this.#passesFilter(block, hash) ? block : null;
   }
 
-  #passesFilter(block: number, key: Uint8Array): boolean {
+  #passesFilter(block: number, keyHash: number): boolean {
     // The filters are followed by their offsets, the offset of that list, and the size of the part
     // of the file that each filter describes (doc/table_format.md of LevelDB 1.20).
     const filters = this.#filters;
@@ -92,7 +105,7 @@ export class TableMap {
     const at = filters.readUInt32LE(filters.length - 5) + 4 * part;
     const start = filters.readUInt32LE(at);
     const end = filters.readUInt32LE(at + 4) - 1;
-    let hash = bloomHash(key);
+    let hash = keyHash;
     const step = (hash >>> 17) | (hash << 15);
     for (let probes = filters.readUInt8(end); probes > 0; probes--, hash = (hash + step) >>> 0) {
       const bit = hash % (8 * (end - start));
@@ -101,6 +114,43 @@ export class TableMap {
       }
     }
     return true;
+  }
+
+  /** Like `findInBlock`. Throws StoreFailure `corrupt` if the block is damaged. */
+  valueOf(file: number, block: number, key: Uint8Array): Uint8Array | null | undefined {
+    if (lastRead.map !== this || lastRead.block !== block) {
+      lastRead.map = null;
+      const handle = this.#index.handleOf(block);
+      const stored = read(file, handle.offset, handle.size + blockTrailerBytes, lastStored);
+      checkBlock(stored, handle, this.#path, handle.offset);
+      lastRead.content = unpackBlock(stored, handle.size, this.#path, lastUnpacked);
+      lastRead.block = block;
+      lastRead.map = this;
+    }
+    return findInBlock(lastRead.content, key, this.#malformed);
+  }
+
+  /**
+   * Verifies some blocks from `first` on, and returns the number of the next one. Throws
+   * StoreFailure `corrupt` if one is damaged.
+   */
+  verifyFrom(file: number, first: number): number {
+    const end = this.#index.handleOf(first).offset + stepBytes;
+    let bytes: Buffer = scratch.subarray(0, 0);
+    let base = 0;
+    for (let block = first; block < this.blocks; block++) {
+      const handle = this.#index.handleOf(block);
+      const storedBytes = handle.size + blockTrailerBytes;
+      if (handle.offset >= end) {
+        return block;
+      }
+      if (handle.offset + storedBytes > base + bytes.length) {
+        base = handle.offset;
+        bytes = read(file, base, Math.max(storedBytes, scratch.length));
+      }
+      checkBlock(bytes, handle, this.#path, base);
+    }
+    return this.blocks;
   }
 
   /** Returns the records of a block. Throws StoreFailure `corrupt` if it is damaged. */
@@ -168,11 +218,16 @@ export class TableMap {
 }
 
 /** Returns bytes of a file, which are valid until the next call. A short file gives fewer. */
-function read(file: number | Buffer, offset: number, length: number): Buffer {
+function read(
+  file: number | Buffer,
+  offset: number,
+  length: number,
+  room: Buffer = scratch,
+): Buffer {
   if (typeof file !== "number") {
     return file.subarray(offset, offset + length);
   }
-  const target = length <= scratch.length ? scratch : Buffer.allocUnsafe(length);
+  const target = length <= room.length ? room : Buffer.allocUnsafe(length);
   return target.subarray(0, readSync(file, target, 0, length, offset));
 }
 
@@ -188,7 +243,7 @@ function matches(bytes: Buffer, size: number): boolean {
 }
 
 /** Returns the hash that LevelDB's filters are defined with. */
-function bloomHash(key: Uint8Array): number {
+export function bloomHash(key: Uint8Array): number {
   const factor = 0xc6a4a793;
   let hash = 0xbc9f1d34 ^ Math.imul(key.length, factor);
   for (let at = 0; at < key.length; at += 4) {

@@ -2,7 +2,7 @@ import { open } from "node:fs/promises";
 import { codeOf } from "../../cluster/errors.ts";
 import type { KeyRange } from "../disk/database.ts";
 import { isUnreadable, StoreFailure, storeFailure } from "../disk/failure.ts";
-import { spanOf } from "./held-tables.ts";
+import { spanOf } from "./table-levels.ts";
 import type { LiveTable } from "./level-manifest.ts";
 import { tablePath } from "./table-checker.ts";
 import { TableMap } from "./table-map.ts";

@@ -3,77 +3,83 @@ import type { KeyRange } from "../disk/database.ts";
 import { isUnreadable, StoreFailure, storeFailure } from "../disk/failure.ts";
 import { keyAfter } from "../disk/key-ranges.ts";
 import type { LostRanges, ReadVerifier } from "../disk/lost-ranges.ts";
-import { type HeldTable, HeldTables, mayHaveKeys, spanOf } from "./held-tables.ts";
+import { HeldTables } from "./held-tables.ts";
 import { currentManifest, damagedFile, type LiveTable } from "./level-manifest.ts";
-import { OpenTables } from "./open-tables.ts";
 import type { StoreDamage } from "./store-damage.ts";
-import { TableChecker, tablePath } from "./table-checker.ts";
-import { type CheckTime, TableChecks } from "./table-checks.ts";
+import { tablePath } from "./table-checker.ts";
+import type { CheckTime } from "./table-checks.ts";
+import { type CopyLimits, TableCopies } from "./table-copies.ts";
+import { type HeldTable, mayHaveKeys, spanOf } from "./table-levels.ts";
+import { bloomHash } from "./table-map.ts";
+import { VerifiedTables } from "./verified-tables.ts";
 
 /*
  * LevelDB stores a checksum with each block, but its binding does not verify it on reads. The seal
  * of a row does not help against a damaged key, index or filter: LevelDB then misses the newest
  * record, and returns an older one or none.
  *
- * So the verifier repeats each read in part. It follows the manifest to know the tables, asks its
- * own verified copies of their indexes and filters which blocks the read needs, and compares these
- * blocks with their checksums. Both readers see the same bytes in the system's cache. A damaged
- * block becomes a lost range, and every read of that range fails.
+ * So the verifier follows the manifest to know the tables, and keeps verified copies of their
+ * indexes and filters. It takes a single key from the block that it has just verified. For a range,
+ * it verifies the blocks that LevelDB's iterator has read: both see the same bytes in the system's
+ * cache. A damaged block becomes a lost range, and every read of that range fails.
  */
 
 /** Time for which a verified block is still in the system's cache, so no disk can change it. */
 const trustMs = 1000;
-/** Time for which reads of keys may overlook a new table. It is in the system's cache, too. */
-const followMs = 2;
 /** Time without a read after which the copies of indexes and filters are dropped. */
 const copiesIdleMs = 60_000;
 
 /** Options of a `TableVerifier`. */
-export interface TableVerifierOptions {
+export interface TableVerifierOptions extends CopyLimits {
   readonly store: string;
   readonly damage: Pick<StoreDamage, "lost" | "copied">;
-  /** Memory for copies of indexes and filters. Each 2 MB of small rows need about 38 KB. */
-  readonly copyBytesMax: number;
-  /** Number of files that the verifier may keep open. */
-  readonly filesMax: number;
   /** Called if a compaction has split a key, which level-moment.ts rules out. */
   readonly onSplit: (key: Uint8Array) => void;
 }
 
-/** Verifies the blocks behind the reads of an open store. */
+/** Reads keys from the tables of an open store, and verifies the blocks behind its iterators. */
 export class TableVerifier implements ReadVerifier {
   readonly lost: LostRanges;
   readonly #options: TableVerifierOptions;
   readonly #tables: HeldTables;
-  /** By the numbers of their tables, the oldest first. */
-  readonly #checks = new Map<number, TableChecks>();
-  readonly #files: OpenTables;
-  #copyBytes = 0;
-  /** Time at which a read last followed the manifest. */
+  readonly #verified: VerifiedTables;
+  readonly #copies: TableCopies;
+  /** Time of the last read. */
   #usedMs = -Infinity;
   /** Sentences about the damaged tables, by their numbers. */
   readonly #damaged = new Map<number, string>();
   /** Replaced tables that LevelDB has not deleted yet, because an older iterator may read them. */
-  #retired: readonly HeldTable[] = [];
+  #retired: HeldTable[] = [];
   /** Their number when the deleted ones were last sorted out. */
   #retiredKept = 0;
-  #checker: TableChecker | null = null;
-  #checking: Promise<void> = Promise.resolve();
-  #unchecked = 0;
+  /** Why copied damage could not be recorded. The links then stay, for the next start. */
+  #unrecorded: Error | null = null;
 
   constructor(options: TableVerifierOptions) {
     this.#options = options;
     this.lost = options.damage.lost;
-    this.#files = new OpenTables(options.filesMax);
+    this.#copies = new TableCopies(options.store, options);
+    this.#verified = new VerifiedTables({
+      verify: (inputs) => this.#verifyInputs(inputs),
+      release: (inputs) => Promise.all(inputs.map((table) => this.#release(table))),
+    });
     this.#tables = new HeldTables(options.store, {
-      onCompacted: (table, keys) => this.#compacted(table, keys),
+      onChange: (change) => {
+        const { inputs } = change;
+        inputs.forEach(({ number }) => this.#copied(inputs, this.#damaged.get(number)));
+        this.#verified.add(change);
+      },
       onSplit: options.onSplit,
     });
   }
 
   /** Memory of the copies of indexes and filters. */
   get copyBytes(): number {
-    return this.#copyBytes;
+    return this.#copies.bytes;
+  }
+
+  get firstLog(): number {
+    return this.#verified.firstLog;
   }
 
   /** Call when LevelDB has opened the store. */
@@ -81,29 +87,56 @@ export class TableVerifier implements ReadVerifier {
     this.#tables.attach(await currentManifest(this.#options.store));
   }
 
-  /** Notices new and replaced tables. Call periodically, because LevelDB compacts by itself. */
   follow(): void {
     this.#tables.follow();
+  }
+
+  /** Call periodically, because LevelDB compacts by itself. Throws if the node must stop. */
+  tick(): void {
+    this.#tables.follow();
+    if (this.#unrecorded !== null) {
+      throw this.#unrecorded;
+    }
     // An open file would keep the space of a table that LevelDB has deleted.
-    this.#files.closeAll();
-    if (this.#copyBytes > 0 && performance.now() - this.#usedMs > copiesIdleMs) {
-      this.#checks.forEach((_checks, number) => this.#forget(number));
+    this.#retired.forEach(({ number }) => this.#copies.files.close(number));
+    if (this.#copies.bytes > 0 && performance.now() - this.#usedMs > copiesIdleMs) {
+      this.#copies.clear();
     }
   }
 
-  verifyKey(key: Uint8Array, nowMs: number): void {
-    const hasDamage = this.lost.all.length > 0;
-    if (hasDamage || nowMs - this.#usedMs > followMs) {
-      this.#usedMs = nowMs;
-      this.#tables.follow();
+  readKey(key: Uint8Array, nowMs: number): Uint8Array | undefined {
+    this.#usedMs = nowMs;
+    this.lost.refuseKey(key);
+    const hash = bloomHash(key);
+    for (const table of this.#verified.levels.holding(key)) {
+      try {
+        const value = this.#copies.load(table, nowMs).read(table, key, hash);
+        if (value !== undefined) {
+          return value ?? undefined;
+        }
+      } catch (error) {
+        return this.#readAfterError(table, key, error);
+      }
     }
-    const time = { nowMs, trustedSinceMs: nowMs - trustMs };
-    for (const table of this.#tables.holding(key)) {
-      this.#verify(table, key, time);
+    return undefined;
+  }
+
+  /** Never goes on to a deeper table, which could have an old row. */
+  #readAfterError(table: HeldTable, key: Uint8Array, error: unknown): Uint8Array | undefined {
+    this.#verify(table, { gte: key, lt: keyAfter(key) }, this.#begin(-Infinity));
+    this.#verified.catchUp();
+    this.lost.refuseKey(key);
+    if (this.#verified.levels.get(table.number) !== null) {
+      throw storeFailure(`reading ${table.path}`, error);
     }
-    if (this.lost.all.length > 0) {
-      this.lost.refuse({ gte: key, lt: keyAfter(key) });
-    }
+    // A compaction has replaced the table, which had no second link.
+    return this.readKey(key, performance.now());
+  }
+
+  mayHaveKey(key: Uint8Array): boolean {
+    const hash = bloomHash(key);
+    const tables = this.#verified.levels.holding(key);
+    return tables.some((table) => this.#copies.find(table)?.mayHave(key, hash) ?? true);
   }
 
   verifyRange(range: KeyRange): void {
@@ -121,13 +154,14 @@ export class TableVerifier implements ReadVerifier {
   }
 
   checkOpening(range: KeyRange): void {
-    for (const table of this.#tables.around(range).filter((each) => mayHaveKeys(each, range))) {
+    const { levels } = this.#tables;
+    for (const table of levels.around(range).filter((each) => mayHaveKeys(each, range))) {
       try {
         closeSync(openSync(this.#nameOf(table), "r"));
       } catch (error) {
         // A compaction may just have replaced the table.
         this.#tables.follow();
-        if (this.#tables.table(table.number) !== null) {
+        if (levels.get(table.number) !== null) {
           throw error;
         }
       }
@@ -141,33 +175,36 @@ export class TableVerifier implements ReadVerifier {
     return { nowMs, trustedSinceMs: nowMs - ageMsMax };
   }
 
+  /** An iterator reads the newest tables, which are only as good as the inputs that made them. */
   #verifyRange(range: KeyRange, time: CheckTime): void {
+    const { levels } = this.#tables;
+    const verified = this.#verified.waiting === 0 ? [] : this.#verified.levels.around(range);
+    const inputs = verified.filter(({ number }) => levels.get(number) === null);
     const retired = this.#retired.filter((table) => mayHaveKeys(table, range));
-    for (const table of [...this.#tables.around(range), ...retired]) {
+    for (const table of [...levels.around(range), ...inputs, ...retired]) {
       this.#verify(table, range, time);
     }
   }
 
   /** Adds all damaged blocks of a table to `lost`. May be called before `attach`. */
   inspect(table: LiveTable): void {
-    const held = this.#tables.table(table.number) ?? this.#tables.hold(table);
-    this.#forget(table.number);
+    const held = this.#tables.levels.get(table.number) ?? this.#tables.hold(table);
+    this.#copies.forget(table.number);
     this.#verify(held, spanOf([table]), this.#begin(0));
   }
 
   /** Like `inspect`, but does nothing if the table no longer belongs to the store. */
   inspectLive(number: number): void {
     this.#tables.follow();
-    const table = this.#tables.table(number);
+    const table = this.#tables.levels.get(number);
     if (table !== null) {
       this.inspect(table);
     }
   }
 
-  /** Resolves when the inputs of all finished compactions are verified, and their space is free. */
   idle(): Promise<void> {
     this.#tables.follow();
-    return this.#checking;
+    return this.#verified.idle();
   }
 
   /** Call when LevelDB has closed the store. */
@@ -175,36 +212,41 @@ export class TableVerifier implements ReadVerifier {
     try {
       await this.idle();
     } finally {
-      this.#files.closeAll();
-      await this.#tables.close();
+      this.#copies.clear();
+      this.#tables.detach();
+      if (this.#unrecorded === null) {
+        await this.#tables.releaseAll();
+      }
     }
   }
 
-  /** Verifies the parts of a table that the read of a key or of a range needs. */
-  #verify(table: HeldTable, read: Uint8Array | KeyRange, time: CheckTime): void {
+  /** Verifies the parts of a table that the read of a range needs. */
+  #verify(table: HeldTable, range: KeyRange, time: CheckTime): void {
     try {
-      const checks = this.#checksOf(table, time.nowMs);
-      const damaged =
-        read instanceof Uint8Array
-          ? checks.ofKey(table, read, time)
-          : checks.ofRange(table, read, time);
-      for (const { gte, lt } of damaged) {
-        const reach = this.#tables.reachOf(table);
+      for (const { gte, lt } of this.#copies.load(table, time.nowMs).ofRange(table, range, time)) {
+        const reach = this.#tables.levels.reachOf(table);
         const keys = { gte: gte ?? reach.gte, lt: lt ?? reach.lt };
         this.#lose(table, keys, this.#sentence(table, "wrong checksum in a block"));
       }
     } catch (error) {
-      if (error instanceof StoreFailure) {
-        this.#lose(table, spanOf([table]), error.message);
-      } else if (isUnreadable(error)) {
-        this.#lose(table, spanOf([table]), this.#sentence(table, "the disk cannot read it"));
+      const why = this.#damageIn(table, error);
+      if (why !== undefined) {
+        this.#lose(table, spanOf([table]), why);
       } else if (existsSync(table.path)) {
         throw storeFailure(`reading ${table.path}`, error);
       } else {
         this.#retired = this.#retired.filter((each) => each !== table);
-        this.#forget(table.number);
+        this.#copies.forget(table.number);
       }
     }
+  }
+
+  /** Returns a sentence about the damage that an error shows, if it shows any. */
+  #damageIn(table: HeldTable, error: unknown): string | undefined {
+    if (error instanceof StoreFailure) {
+      return error.message;
+    }
+    return isUnreadable(error) ? this.#sentence(table, "the disk cannot read it") : undefined;
   }
 
   #lose({ number }: HeldTable, keys: KeyRange, why: string): void {
@@ -220,62 +262,44 @@ export class TableVerifier implements ReadVerifier {
     return damagedFile(this.#nameOf(table), why).message;
   }
 
-  #checksOf(table: HeldTable, nowMs: number): TableChecks {
-    let checks = this.#checks.get(table.number);
-    if (checks === undefined) {
-      checks = new TableChecks(table, this.#files, this.#nameOf(table), nowMs);
-      for (const number of this.#checks.keys()) {
-        if (this.#copyBytes + checks.bytes <= this.#options.copyBytesMax) {
-          break;
-        }
-        this.#forget(number);
+  *#verifyInputs(inputs: readonly HeldTable[]): Generator<void> {
+    for (const table of inputs) {
+      try {
+        yield* this.#copies.load(table, performance.now()).ofAll(table);
+      } catch (error) {
+        // Without a second link, the file may be gone. That is no damage.
+        this.#copied(inputs, this.#damageIn(table, error));
       }
-      this.#checks.set(table.number, checks);
-      this.#copyBytes += checks.bytes;
     }
-    return checks;
-  }
-
-  #forget(number: number): void {
-    this.#copyBytes -= this.#checks.get(number)?.bytes ?? 0;
-    this.#checks.delete(number);
-    this.#files.close(number);
-  }
-
-  #retire(table: HeldTable): void {
-    const tables = [...this.#retired, { ...table, path: this.#nameOf(table) }];
-    // Asking for every file each time would take quadratic time during a long backup.
-    const isDue = tables.length > 2 * this.#retiredKept;
-    this.#retired = tables.filter(
-      ({ number, path }) => (!isDue && number !== table.number) || existsSync(path),
-    );
-    this.#retiredKept = isDue ? this.#retired.length : this.#retiredKept;
   }
 
   /** A changed key disturbs the order of a compaction's output, so all its keys are in doubt. */
-  #compacted(table: HeldTable, keys: KeyRange): void {
-    const copied = (why: string | null | undefined): void => {
-      if (typeof why === "string") {
-        const range = { ...keys, why: `${why}, and a compaction has copied the damage` };
-        this.lost.add(range);
-        this.#options.damage.copied(range);
-      }
-    };
-    const known = this.#damaged.get(table.number);
-    copied(known);
-    this.#unchecked += 1;
-    const check = async (): Promise<void> => {
-      // Without a second link, the file is gone.
-      if (known === undefined && table.path !== this.#nameOf(table)) {
-        this.#checker ??= new TableChecker(this.#options.store);
-        copied(await this.#checker.findDamage(table, table.path).catch(() => null));
-      }
-      this.#checker = --this.#unchecked === 0 ? null : this.#checker;
-      this.#retire(table);
-      await this.#tables.release(table);
-      this.#forget(table.number);
-    };
-    // The next start deletes a link that could not be deleted now.
-    this.#checking = this.#checking.then(check).catch(() => {});
+  #copied(inputs: readonly HeldTable[], why: string | undefined): void {
+    if (why === undefined) {
+      return;
+    }
+    const range = { ...spanOf(inputs), why: `${why}, and a compaction has copied the damage` };
+    this.lost.add(range);
+    try {
+      this.#options.damage.copied(range);
+    } catch (error) {
+      this.#unrecorded ??= storeFailure("recording damage", error);
+    }
+  }
+
+  #release(table: HeldTable): Promise<void> {
+    this.#copies.forget(table.number);
+    const path = this.#nameOf(table);
+    if (existsSync(path)) {
+      this.#retired.push({ ...table, path });
+    }
+    // Asking for every file each time would take quadratic time during a long backup.
+    if (this.#retired.length > 2 * this.#retiredKept) {
+      const deleted = new Set(this.#retired.filter((each) => !existsSync(each.path)));
+      deleted.forEach(({ number }) => this.#copies.forget(number));
+      this.#retired = this.#retired.filter((each) => !deleted.has(each));
+      this.#retiredKept = this.#retired.length;
+    }
+    return this.#unrecorded === null ? this.#tables.release(table) : Promise.resolve();
   }
 }

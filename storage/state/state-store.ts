@@ -34,7 +34,6 @@ import type { SnapshotReceiver } from "../snapshot/receiver.ts";
 import { NameScan } from "./name-scan.ts";
 import { FrozenState } from "./frozen-state.ts";
 import { KeyCount } from "./key-count.ts";
-import type { FilterPool } from "./known-rows.ts";
 import { lengthOfRow, Overlay, type OverlayRow, sealedPartOf, SplitRow } from "./overlay.ts";
 import type { RowCache } from "./row-cache.ts";
 import { RowCheck } from "./row-check.ts";
@@ -97,18 +96,11 @@ export class StateStore {
    *
    * @param cache cache for the rows of all shards of the node, or null to read every row from the
    *   database
-   * @param filters memory for recognising missing rows; see `KnownRows`
    */
-  constructor(
-    database: Database,
-    shard: ShardId,
-    cache: RowCache | null,
-    filters: FilterPool | null = null,
-  ) {
+  constructor(database: Database, shard: ShardId, cache: RowCache | null) {
     this.shard = shard;
     this.#database = database;
-    const unwritten = (): readonly Uint8Array[] => this.#unwritten().map(({ key }) => key);
-    this.stored = new StoredRows({ shard, database, cache, filters, unwritten });
+    this.stored = new StoredRows(database, cache);
     const record = database.getSync(appliedKey(shard));
     if (record === undefined) {
       throw new StoreFailure("corrupt", `the applied record of shard ${shard} is missing`);
@@ -117,7 +109,6 @@ export class StateStore {
     this.#prefix = statePrefix(shard, this.#applied.generation);
     this.#digest = new StateDigest(this.#applied.extra);
     this.#stagedIndex = this.#applied.index;
-    this.stored.open(this.#prefix);
     this.#rows = this.#newCheck(this.#applied.index === 0);
   }
 
@@ -366,9 +357,6 @@ export class StateStore {
   ): number {
     const isLarge = tail !== undefined && tail.length >= (this.#database.partBytesMin ?? Infinity);
     const written = encodeRow(row, write, value, isLarge && isValueRow(row.key) ? tail : null);
-    if (row.record === null) {
-      this.stored.created(row.key);
-    }
     this.#replace(row, written);
     return lengthOfRow(written);
   }
@@ -430,7 +418,6 @@ export class StateStore {
     this.#prefix = statePrefix(this.shard, installed.generation);
     this.#digest = new StateDigest(installed.extra);
     this.#stagedIndex = installed.index;
-    this.stored.open(this.#prefix);
     // The receiver has compared the rows with the digest.
     this.#rows = this.#newCheck(true);
     this.#keyCount = null;

@@ -5,7 +5,6 @@ import type { DatabaseLogStore } from "../log/database-log-store.ts";
 import type { StateRecords } from "../log/database-state-batch.ts";
 import type { DatabaseTurnBatch } from "../log/database-turn-batch.ts";
 import { SnapshotReceiver } from "../snapshot/receiver.ts";
-import type { FilterPool } from "./known-rows.ts";
 import type { RowCache } from "./row-cache.ts";
 import type { RowCheck } from "./row-check.ts";
 import { StateStore } from "./state-store.ts";
@@ -18,8 +17,6 @@ export interface StoredMachineOptions {
   readonly shard: ShardId;
   /** The cache that all shards of the node share, or null to read every row from the database. */
   readonly rowCache: RowCache | null;
-  /** Without filters, each missing row costs a read. */
-  readonly filters?: FilterPool;
 }
 
 /** The part of `StateMachine` that is the same for all shards: batches, digests and snapshots. */
@@ -31,7 +28,7 @@ export abstract class StoredMachine {
   /** Opens the state that the database contains; see `StateStore`. */
   constructor(options: StoredMachineOptions) {
     this.shard = options.shard;
-    this.state = new StateStore(options.database, options.shard, options.rowCache, options.filters);
+    this.state = new StateStore(options.database, options.shard, options.rowCache);
     this.#options = options;
   }
 

@@ -1,40 +1,21 @@
-import type { ShardId } from "../../cluster/types.ts";
 import type { Database, SplitRecord } from "../disk/database.ts";
-import { chunksTable, prefixRange, statePrefixBytes } from "../disk/keys.ts";
-import { type FilterPool, KnownRows } from "./known-rows.ts";
+import { chunksTable, statePrefixBytes } from "../disk/keys.ts";
 import { type OverlayRow, SplitRow } from "./overlay.ts";
 import type { RowCache } from "./row-cache.ts";
 import { stateTable } from "./state-tables.ts";
 
-interface StoredRowsOptions {
-  readonly shard: ShardId;
-  readonly database: Database;
-  /** The cache for the rows of all shards of the node, or null to read each from the database. */
-  readonly cache: RowCache | null;
-  /** Memory for recognising missing rows; see `KnownRows`. */
-  readonly filters: FilterPool | null;
-  /** Returns the keys of the rows that are not in the database yet. */
-  readonly unwritten: () => readonly Uint8Array[];
-}
-
-/** Reads the rows of one state that are on disk, and spares the disk by a cache and a filter. */
+/** Reads the rows of one state that are on disk, and spares the disk by a cache. */
 export class StoredRows {
-  readonly #options: StoredRowsOptions;
+  readonly #database: Database;
+  readonly #nodeCache: RowCache | null;
   #cache: RowCache | null;
-  #known: KnownRows | null = null;
   #isEnding = false;
 
-  constructor(options: StoredRowsOptions) {
-    this.#options = options;
-    this.#cache = options.cache;
-  }
-
-  /** Call at the start, and when the state has moved to another prefix. */
-  open(prefix: Uint8Array): void {
-    const { shard, database, filters, unwritten } = this.#options;
-    const source = { shard, database, range: prefixRange(prefix), unwritten };
-    this.#known?.close();
-    this.#known = filters && new KnownRows(filters, source);
+  /** @param cache for the rows of all shards of the node, or null to read each from the database */
+  constructor(database: Database, cache: RowCache | null) {
+    this.#database = database;
+    this.#nodeCache = cache;
+    this.#cache = cache;
   }
 
   /** Returns the sealed record of a row, or null. With `maySplit`, it may lack a large value. */
@@ -45,15 +26,10 @@ export class StoredRows {
     if (known !== undefined) {
       return known;
     }
-    if (this.#known?.lacks(key) === true) {
-      return null;
-    }
-    const { database } = this.#options;
+    const database = this.#database;
     const record =
       (maySplit && database.getHead ? database.getHead(key) : database.getSync(key)) ?? null;
-    if (record === null) {
-      this.#known?.missed();
-    } else if (!(record instanceof Uint8Array)) {
+    if (record !== null && !(record instanceof Uint8Array)) {
       // The collector moves values, so the place of one must not be cached.
       return record;
     }
@@ -75,12 +51,7 @@ export class StoredRows {
 
   /** Returns whether `get` would answer without the database. */
   isInMemory(key: Uint8Array): boolean {
-    return this.#cache?.has(key) === true || this.#known?.lacks(key) === true;
-  }
-
-  /** Must be called when a row that did not exist is written to the overlay. */
-  created(key: Uint8Array): void {
-    this.#known?.created(key);
+    return this.#cache?.has(key) === true;
   }
 
   /** Must be called for each row of the overlay when it is on disk. */
@@ -102,7 +73,7 @@ export class StoredRows {
     if (!isUsed) {
       this.#cache?.clear();
     }
-    this.#cache = isUsed ? this.#options.cache : null;
+    this.#cache = isUsed ? this.#nodeCache : null;
   }
 
   /** Runs code that reads rows about to be deleted. The cache keeps such rows only briefly. */

@@ -1,5 +1,5 @@
 import { allKeys } from "../disk/key-ranges.ts";
-import { spanOf } from "../leveldb/held-tables.ts";
+import { spanOf } from "../leveldb/table-levels.ts";
 import { readManifest } from "../leveldb/level-manifest.ts";
 import { TableChecker } from "../leveldb/table-checker.ts";
 import type { TableVerifier } from "../leveldb/table-verifier.ts";

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
 import { readFileSync, renameSync, rmSync, writeFileSync } from "node:fs";
-import { join } from "node:path";
+import { basename, join } from "node:path";
 import { test, type TestContext } from "node:test";
 import { newestFeatureLevel } from "../../cluster/feature-level.ts";
 import { NodeId } from "../../cluster/types.ts";
@@ -21,7 +21,6 @@ import { replayJournal } from "../../storage/log/journal-replay.ts";
 import { findGenerations } from "../../storage/log/open-log.ts";
 import { StateStore } from "../../storage/state/state-store.ts";
 import { comparable } from "../support/comparable.ts";
-import { until } from "../support/eventually.ts";
 import { bytes, make, plain, ShardHarness } from "../support/shard-harness.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import { everything, NamespaceHarness, put } from "./namespace/harness.ts";
@@ -159,25 +158,6 @@ for (const [what, fault] of Object.entries(faults)) {
       });
     }
 
-    await outer.test("the filter of keys, which then hides no key", async (context) => {
-      await shard.restart();
-      // The table is back after the first of the reads that build the filter.
-      const { mock } = context.mock.method(shard.database, "iterate");
-      mock.mockImplementationOnce(faulty.iterate.bind(faulty));
-      for (let at = 0; at < 5000; at++) {
-        shard.machine.get(bytes(`missing ${at}`));
-      }
-      await until("the end of the build", async () => {
-        const calls = mock.callCount();
-        await new Promise(setImmediate);
-        return mock.calls[0]?.result.isOpen === false && calls === mock.callCount();
-      });
-      assert.deepEqual(
-        names.filter((name) => shard.machine.get(bytes(name)) === null),
-        [],
-      );
-    });
-
     // Feeds and the keys of namespaces are read in this way, too.
     await outer.test("reads of single records, which never say that one is missing", async () => {
       const pairs = await Array.fromAsync(pairsOf(shard.database, allKeys));
@@ -254,7 +234,8 @@ test("no step returns a key whose deletion is in a table with a fault", async (c
       seeker.seek(rowRange("m10003", "m10004"));
       await assert.rejects(seeker.next(1), StoreFailure);
       await seeker.close();
-      assert.throws(() => level.getSync(rowKey("m10003")), StoreFailure);
+      // A single key is read through the second link.
+      assert.equal(level.getSync(rowKey("m10003")), undefined);
       assert.ok(level.failure !== null);
       await directory.close();
     }
@@ -298,6 +279,45 @@ test("damage behind many deleted keys hides no key of a reverse list", async (co
   await iterator.close();
   await directory.close();
 });
+
+test("a read of a key fails if its newest table is gone, and goes to no older one", async (context) => {
+  const tables = [rows("m", 8, bytes("old")), rows("m", 8, null)];
+  const { directory, level, files } = await withTables(context, tables);
+  // An idle verifier closes its files.
+  const laterMs = performance.now() + 61_000;
+  context.mock.method(performance, "now", () => laterMs);
+  directory.verifier.tick();
+  rmSync(files[1]);
+  rmSync(join(level.path, "held", String(Number(basename(files[1], ".ldb")))));
+  assert.throws(() => level.getSync(rowKey("m10003")), { code: "io_error" });
+  assert.ok(level.failure !== null);
+  await directory.close();
+});
+
+for (const [what, from, forms] of [
+  [
+    "behind",
+    "p10059",
+    [{}, { keysOnly: true }, { keysOnly: true, namesAfter: rowKey("") }, { firstCount: 20 }],
+  ],
+  ["before", "d10000", [{ reverse: true }]],
+]) {
+  test(`a damaged key ${what} many deleted keys is in no other range`, async (context) => {
+    for (const options of forms) {
+      const filler = (prefix) => rows(prefix, 60, null).map(([key]) => [key, randomBytes(5000)]);
+      const kept = [...rows("m0", 2, bytes("v")), [rowKey("p10059/kept"), bytes("v")]];
+      const table = [...filler("d"), ...filler("p").slice(0, -1), ...kept];
+      const gone = [...rows("d", 60, null).slice(1), ...rows("p", 60, null)];
+      const { directory, level, files } = await withTables(context, [[...table, ...gone]]);
+      change(context, files[0], (content) => content.write("m", content.indexOf(from)));
+      const iterator = level.iterate(rowRange("m", "n"), options);
+      const step = () => (options.namesAfter ? iterator.nextNames(20) : iterator.next(20));
+      await assert.rejects(step(), DamagedRead);
+      await iterator.close();
+      await directory.close();
+    }
+  });
+}
 
 test("known damage does not hide that another table cannot be opened", async (context) => {
   const tables = [

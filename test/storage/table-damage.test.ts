@@ -4,7 +4,6 @@ import { readFileSync } from "node:fs";
 import { cp, open, readdir, readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { test, type TestContext } from "node:test";
-import { setTimeout as sleep } from "node:timers/promises";
 import { NodeId } from "../../cluster/types.ts";
 import { DataDirectory } from "../../storage/directory/data-directory.ts";
 import { tablePath } from "../../storage/leveldb/table-checker.ts";
@@ -142,21 +141,31 @@ test("every read is verified, however busy the store is", async (context) => {
   await directory.close();
 });
 
-test("a block is verified again after a second, and at once if a seal fails", async (context) => {
+test("the blocks of a range are verified again after a second, and at once if a seal fails", async (context) => {
   let nowMs = performance.now();
   context.mock.method(performance, "now", () => nowMs);
   for (const trigger of ["time", "seal"]) {
     const { directory, level, path } = await twoTables(context);
     nowMs += 1000;
-    assert.ok(level.getSync(keyOf(57)) !== undefined);
+    await keysIn(level, all);
     await flip(path, (await readFile(path)).indexOf(valueOf("1 57", false)));
     nowMs += 999;
-    level.getSync(keyOf(57));
+    await keysIn(level, all);
     nowMs += trigger === "time" ? 2 : 0;
-    const read = () => (trigger === "time" ? level.getSync(keyOf(57)) : level.suspect(keyOf(57)));
-    assert.throws(read, DamagedRead);
+    const read = async () => (trigger === "time" ? keysIn(level, all) : level.suspect(keyOf(57)));
+    await assert.rejects(read, DamagedRead);
     await directory.close();
   }
+});
+
+test("a key is taken from the bytes that were verified", async (context) => {
+  const { directory, level, expected, path } = await twoTables(context);
+  assert.ok(level.getSync(keyOf(57)) !== undefined);
+  await flip(path, (await readFile(path)).indexOf(valueOf("1 57", false)));
+  assert.deepEqual(level.getSync(keyOf(57)), expected.get(57));
+  level.getSync(keyOf(0));
+  assert.throws(() => level.getSync(keyOf(57)), DamagedRead);
+  await directory.close();
 });
 
 test("a table is verified although the next one has only versions of its last key", async (context) => {
@@ -174,8 +183,6 @@ test("a table is verified although the next one has only versions of its last ke
   const level = directory.levels.state;
   const files = level.tables.list().map((table) => tablePath(level.path, table));
   const file = files.find((each) => readFileSync(each).includes(valueOf("first", false))) ?? "";
-  // The start has verified this block, and the verifier trusts it for a second.
-  await sleep(1100);
   // The type of the newest record changes from a value to a deletion.
   await flip(file, (await readFile(file)).indexOf(valueOf("first", false)) - 8);
   assert.throws(() => level.getSync(keyOf(1)), DamagedRead);
@@ -255,11 +262,11 @@ test("damage that a compaction has copied just before a crash is found", async (
   const { options, directory, level, path } = await twoTables(context);
   directory.verifier.follow();
   await flip(path, (await readFile(path)).indexOf(valueOf("1 57", false)) - 8);
-  level.verifier = null;
+  const { mock } = context.mock.method(directory.verifier, "idle", async () => {});
   await level.tables.compact();
   const crashed = { ...options, path: `${options.path}-crashed` };
   await cp(options.path, crashed.path, { recursive: true });
-  level.verifier = directory.verifier;
+  mock.restore();
   await directory.close();
   await assert.rejects(DataDirectory.open(crashed), /earlier damage has destroyed keys/);
 });
@@ -306,14 +313,22 @@ for (const [what, tables, damaged, bit, options] of [
   });
 }
 
-test("a block that a write has read without verifying is not served later", async (context) => {
+test("the measuring of a deleted row verifies its block, too", async (context) => {
   const { directory, level, file } = await withTables(context, [["m/key"], ["-m/key", "m/a"]]);
-  const at = readFileSync(file).indexOf("key");
-  await flip(file, at, 4);
-  for (let round = 0; round < 300; round++) {
-    level.garbage.deleting(Buffer.from(" m/a"));
-  }
-  await flip(file, at, 4);
-  assert.equal(level.getSync(Buffer.from(" m/key")), undefined);
+  await flip(file, readFileSync(file).indexOf("key"), 4);
+  level.garbage.deleting(Buffer.from(" m/a"));
+  assert.ok(directory.damage.lost.all.length > 0);
   await directory.close();
+});
+
+test("copied damage that cannot be recorded stops the node, and is found at the next start", async (context) => {
+  const { options, directory, level, path } = await twoTables(context);
+  directory.verifier.follow();
+  await flip(path, (await readFile(path)).indexOf(valueOf("1 57", false)) - 8);
+  context.mock.method(directory.damage, "copied", () => assert.fail("ENOSPC"));
+  await level.tables.compact();
+  assert.throws(() => level.getSync(keyOf(57)), DamagedRead);
+  assert.throws(() => directory.verifier.tick(), { code: "disk_full" });
+  await directory.close();
+  await assert.rejects(DataDirectory.open(options), /earlier damage has destroyed keys/);
 });

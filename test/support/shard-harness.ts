@@ -27,7 +27,6 @@ import { decodeAppliedRecord } from "../../storage/log/applied-record.ts";
 import { DatabaseLogStore } from "../../storage/log/database-log-store.ts";
 import { MemoryDatabase } from "../storage/memory-database.ts";
 import { decodeOutcome } from "../../storage/commands/outcome-codec.ts";
-import { FilterPool } from "../../storage/state/known-rows.ts";
 import { RowCache } from "../../storage/state/row-cache.ts";
 import { stateLimits, type StateLimits } from "../../storage/state/state-limits.ts";
 
@@ -108,7 +107,6 @@ export class ShardHarness {
       database: this.database,
       store: this.#store,
       rowCache: new RowCache(8192),
-      filters: new FilterPool(1024 * 1024, () => true),
       shard: this.#options.shard ?? shard,
       limits: { ...stateLimits, ...this.#options.limits },
       deadlines: {

@@ -17,8 +17,6 @@ export interface MemoryPlan {
   readonly deadlineBytesMax: number;
   /** Size of the cache of rows that were recently read or written. */
   readonly rowCacheBytes: number;
-  /** Maximum size of the filters that recognise new keys without a read. */
-  readonly keyFilterBytes: number;
   /** Size of LevelDB's cache for uncompressed blocks of the state. */
   readonly blockCacheBytes: number;
   /**
@@ -70,10 +68,9 @@ export function planMemory(budgetBytes: number): MemoryPlan {
     watchReserveBytes: part(8 * MiB),
     deadlineBytesMax: part(128 * MiB),
     rowCacheBytes: part(32 * MiB),
-    keyFilterBytes: part(32 * MiB),
     blockCacheBytes: part(8 * MiB),
     openTablesMax: part(3000),
-    verifierBytes: part(112 * MiB),
+    verifierBytes: part(144 * MiB),
     watchHistoryBytes: part(32 * MiB),
     logRetainedBytes: part(6 * MiB),
     uncommittedBytesMax: part(16 * MiB, 9 * MiB),

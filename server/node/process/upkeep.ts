@@ -121,7 +121,7 @@ export class DiskUpkeep {
     }
     this.#running ??= Promise.all([this.compactions.run(signal), this.#scrubber.run()]);
     const { verifier, damage } = this.#parts.directory;
-    verifier.follow();
+    verifier.tick();
     for (const { why, gte, lt } of damage.lost.all.slice(this.#reported)) {
       this.#scrubber.report({ why, keys: [{ gte, lt }] }, "stored rows are damaged");
       this.#reported += 1;

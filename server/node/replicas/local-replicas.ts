@@ -27,7 +27,6 @@ import { DatabaseLogStore, type TurnMarker } from "../../../storage/log/database
 import type { KnownDamage } from "../../../storage/log/known-damage.ts";
 import { MetaStateMachine } from "../../../storage/meta/meta-state-machine.ts";
 import { NamespaceMachine } from "../../../storage/namespace/namespace-machine.ts";
-import { FilterPool } from "../../../storage/state/known-rows.ts";
 import { RowCache } from "../../../storage/state/row-cache.ts";
 import { stateLimits } from "../../../storage/state/state-limits.ts";
 import type { Config } from "../../base/config/config.ts";
@@ -91,13 +90,10 @@ export class LocalReplicas implements NodeReplicas {
   readonly stamps: FeedStamps;
   readonly #options: LocalReplicasOptions;
   readonly #rowCache: RowCache;
-  readonly #filters: FilterPool;
   #meta: MetaStateMachine | null = null;
 
   constructor(options: LocalReplicasOptions) {
     this.#options = options;
-    const isHosted = (shard: ShardId): boolean => Boolean(this.multiRaft.replica(shard));
-    this.#filters = new FilterPool(options.config.keyFilterBytes, isHosted);
     this.#rowCache = new RowCache(options.config.rowCacheBytes);
     const { database: state, log = state, turnMarker, damage } = options.home;
     const journalBytesMax = journalPerRetainedLog * options.config.logRetainedBytes;
@@ -306,7 +302,6 @@ export class LocalReplicas implements NodeReplicas {
       database: home.database,
       store: this.store,
       rowCache: this.#rowCache,
-      filters: this.#filters,
       shard,
       clock,
       historyMs: () =>
@@ -339,7 +334,6 @@ export class LocalReplicas implements NodeReplicas {
       database,
       store: this.store,
       rowCache: this.#rowCache,
-      filters: this.#filters,
       shard,
       limits: stateLimits,
       deadlines: {
