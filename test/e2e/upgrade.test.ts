@@ -18,11 +18,14 @@ import {
   type Release,
   releaseWithoutHealth,
   releaseWithoutJobStarts,
+  releaseWithoutPreparedRules,
   unpackRelease,
 } from "./previous-release.ts";
 
 // The manual tells users of 0.5.0 to skip 0.6.0.
-const earlierReleases = isFullRun ? [releaseWithoutJobStarts, releaseWithoutHealth] : [];
+const earlierReleases = isFullRun
+  ? [releaseWithoutPreparedRules, releaseWithoutJobStarts, releaseWithoutHealth]
+  : [];
 
 for (const release of [previousRelease, ...earlierReleases]) {
   test(`a cluster of ${release.commit} is upgraded node by node while clients write, and a node can go back with its directory until the level rises`, (context) =>
