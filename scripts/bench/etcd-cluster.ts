@@ -2,6 +2,7 @@ import { type ChildProcess, spawn } from "node:child_process";
 import { mkdir, rm } from "node:fs/promises";
 import { join } from "node:path";
 import { setTimeout as delay } from "node:timers/promises";
+import { assert } from "../../cluster/assert.ts";
 import { commandOf, versionOf } from "../lib/ecosystem.ts";
 import { endChild } from "../lib/end-child.ts";
 
@@ -15,7 +16,6 @@ export const quotaBytes = 8 * 2 ** 30;
 
 /** The settings that differ from etcd's defaults, as they do in most installations. */
 const settings = [
-  `--quota-backend-bytes=${quotaBytes}`,
   // kubeadm sets this, too. By default, etcd keeps 100,000 entries of any size in memory.
   "--snapshot-count=10000",
   "--logger=zap",
@@ -43,7 +43,7 @@ export class EtcdCluster {
     return this.#children.map((child) => child.pid ?? 0);
   }
 
-  async start(keepsHistory = false): Promise<void> {
+  async start(keepsHistory = false, quota = quotaBytes): Promise<void> {
     await rm(this.#directory, { recursive: true, force: true });
     await mkdir(this.#directory, { recursive: true });
     const firstPeerPort = this.#basePort + this.urls.length;
@@ -53,21 +53,39 @@ export class EtcdCluster {
       const peer = peers[at] ?? "";
       const flags = [
         `--name=e${at}`,
-        `--data-dir=${join(this.#directory, `e${at}`)}`,
+        `--data-dir=${this.folderOf(at)}`,
         `--listen-client-urls=${client}`,
         `--advertise-client-urls=${client}`,
         `--listen-peer-urls=${peer}`,
         `--initial-advertise-peer-urls=${peer}`,
         `--initial-cluster=${cluster}`,
         "--initial-cluster-state=new",
+        `--quota-backend-bytes=${quota}`,
         ...settings,
         ...(keepsHistory ? [] : compaction),
       ];
       this.#children.push(spawn(commandOf("etcd"), flags, { stdio: "ignore" }));
     }
     for (const url of this.urls) {
-      await healthy(url);
+      await healthy(url, 30_000);
     }
+  }
+
+  /** Returns the data directory of the node with this place in `urls`. */
+  folderOf(at: number): string {
+    return join(this.#directory, `e${at}`);
+  }
+
+  /** Kills one node, and keeps its data. */
+  async killNode(at: number): Promise<void> {
+    await endChild(this.#childAt(at), "SIGKILL");
+  }
+
+  /** Starts a killed node again, and resolves when it is healthy. */
+  async restartNode(at: number, timeoutMs: number): Promise<void> {
+    const flags = this.#childAt(at).spawnargs.slice(1);
+    this.#children[at] = spawn(commandOf("etcd"), flags, { stdio: "ignore" });
+    await healthy(this.urls[at] ?? "", timeoutMs);
   }
 
   /** Kills all nodes without waiting, for a program that is about to exit. */
@@ -81,10 +99,17 @@ export class EtcdCluster {
     }
     await rm(this.#directory, { recursive: true, force: true });
   }
+
+  #childAt(at: number): ChildProcess {
+    const child = this.#children[at];
+    assert(child !== undefined, "the node has been started");
+    return child;
+  }
 }
 
-async function healthy(url: string): Promise<void> {
-  for (let attempt = 0; attempt < 300; attempt += 1) {
+async function healthy(url: string, timeoutMs: number): Promise<void> {
+  const deadlineMs = performance.now() + timeoutMs;
+  while (performance.now() < deadlineMs) {
     try {
       const response = await fetch(`${url}/health`);
       const body = await response.text();
@@ -94,7 +119,7 @@ async function healthy(url: string): Promise<void> {
     } catch {
       // The node does not listen on its port yet. Try again.
     }
-    await delay(100);
+    await delay(50);
   }
   throw new Error(`etcd at ${url} did not become healthy`);
 }

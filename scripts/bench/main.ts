@@ -8,6 +8,7 @@ import { fileURLToPath } from "node:url";
 import { parseArgs } from "node:util";
 import { rowNames } from "./compare.ts";
 import { lineNames } from "./etcd-suite.ts";
+import { asGrowth, isEarlierSuite } from "./growth/earlier-suites.ts";
 import { isWorkload, type Workload } from "./load.ts";
 import type { BenchOptions } from "./options.ts";
 import { suites } from "./suites.ts";
@@ -34,7 +35,7 @@ Options of the suites from compare to memory:
   --workloads L      write,read,mixed                       (write,read,mixed)
   --shards N         shards of the Flotilla cluster         (8)
   --keys N           keys, all written before the load      (100000)
-  --value-bytes N    size of a value                        (256; volume: 4096)
+  --value-bytes N    size of a value                        (256)
   --no-etcd          measure only Flotilla
   --out DIR          where results are written              (bench-results)
 
@@ -67,15 +68,19 @@ Options of scale and scale-idle. The warm-up of scale is for each process of a m
   --targets L        where requests go                      (leaders,any)
   --core-percent N   limit of a node, in percent of a core  (12)
 
-Options of volume:
-  --small-mb N       data on each node of one cluster       (500)
-  --big-mb N         data on each node of the other         (5000)
-  --away-mb N        data written while a node is away      (200)
-
 These suites, except etcd, need wrk. They also measure etcd and Consul if these are installed. For
 etcd they first compile a load generator. On Debian:
   apt-get install wrk gcc libc6-dev libnghttp2-dev
-  scripts/install-ecosystem.sh etcd consul`;
+  scripts/install-ecosystem.sh etcd consul
+
+Options of growth, which needs only etcd. It also takes --no-etcd, --shards, --release and --out.
+  --keys L           numbers of keys                        (30000,300000,3000000)
+  --nodes N          nodes of each store                    (3)
+  --value-bytes N    size of a value                        (200)
+  --rate N           requests per second in the mix         (1000)
+  --seconds N        length of the mix                      (60)
+  --warmup N         seconds of the mix before the load     (120)
+  --budget-mib N     memory budget of a node of Flotilla    (its default)`;
 
 const options = {
   seconds: { type: "string", default: "8" },
@@ -85,7 +90,7 @@ const options = {
   workloads: { type: "string" },
   shards: { type: "string", default: "8" },
   keys: { type: "string", default: "100000" },
-  "value-bytes": { type: "string" },
+  "value-bytes": { type: "string", default: "256" },
   "no-etcd": { type: "boolean", default: false },
   "no-gateway": { type: "boolean", default: false },
   "no-consul": { type: "boolean", default: false },
@@ -98,9 +103,6 @@ const options = {
   stores: { type: "string", default: "native,namespace,etcd" },
   release: { type: "string" },
   "data-mib": { type: "string", default: "128" },
-  "small-mb": { type: "string", default: "500" },
-  "big-mb": { type: "string", default: "5000" },
-  "away-mb": { type: "string", default: "200" },
   processes: { type: "string" },
   targets: { type: "string", default: "leaders,any" },
   "core-percent": { type: "string", default: "12" },
@@ -115,6 +117,10 @@ async function main(): Promise<void> {
   const suite = suites[name];
   if (help) {
     console.log(usage);
+  } else if (isEarlierSuite(name)) {
+    const { args, note } = asGrowth(name, rest);
+    console.log(note);
+    await runChild("growth.ts", args);
   } else if (suite === undefined) {
     throw new Error(`there is no suite ${name}; suites: ${names.join(", ")}`);
   } else if ("program" in suite) {
@@ -187,7 +193,7 @@ function optionsOf(suite: string, values: Values, directory: string): BenchOptio
     workloads: (values.workloads ?? "write,read,mixed").split(",").map(workload),
     shards: number(values.shards),
     keys: number(values.keys),
-    valueBytes: number(values["value-bytes"] ?? (suite === "volume" ? "4096" : "256")),
+    valueBytes: number(values["value-bytes"]),
     withEtcd: !values["no-etcd"],
     withGateway: !values["no-gateway"],
     withConsul: !values["no-consul"] && !values["no-etcd"],
@@ -200,9 +206,6 @@ function optionsOf(suite: string, values: Values, directory: string): BenchOptio
     stores: values.stores.split(","),
     release: values.release,
     dataMib: number(values["data-mib"]),
-    smallMb: number(values["small-mb"]),
-    bigMb: number(values["big-mb"]),
-    awayMb: number(values["away-mb"]),
     processes: (values.processes ?? (suite === "scale" ? "1,2,3" : "1,8")).split(",").map(number),
     targets: values.targets.split(",").map(target),
     corePercent: number(values["core-percent"]),

@@ -31,11 +31,6 @@ export interface BenchOptions {
   /** Duration and repetitions of the measurement of large values. */
   readonly largeSeconds: number;
   readonly largeRounds: number;
-  /** Data on each node of the two clusters of `volume`, in units of 1,000,000 bytes. */
-  readonly smallMb: number;
-  readonly bigMb: number;
-  /** Data that `volume` writes while a node is away. */
-  readonly awayMb: number;
   /** The numbers of processes per machine that `scale` or `scale-idle` compares. */
   readonly processes: readonly number[];
   /** The nodes to which `scale` sends requests. */

@@ -146,15 +146,16 @@ export async function withEtcd<T>(
     directory,
     nodes = 3,
     keepsHistory,
-  }: Pick<FlotillaOptions, "directory" | "nodes" | "keepsHistory">,
-  use: (store: Store) => Promise<T>,
+    quota = quotaBytes,
+  }: Pick<FlotillaOptions, "directory" | "nodes" | "keepsHistory"> & { readonly quota?: number },
+  use: (store: Store, cluster: EtcdCluster) => Promise<T>,
 ): Promise<T> {
   const etcd = new EtcdCluster(join(directory, "etcd"), await freePorts(2 * nodes), nodes);
   const kill = (): void => etcd.kill();
   process.prependOnceListener("exit", kill);
   try {
-    await etcd.start(keepsHistory);
-    return await use({ dialect: "etcd", urls: etcd.urls, pids: () => etcd.pids });
+    await etcd.start(keepsHistory, quota);
+    return await use({ dialect: "etcd", urls: etcd.urls, pids: () => etcd.pids }, etcd);
   } finally {
     await etcd.stop();
     process.off("exit", kill);

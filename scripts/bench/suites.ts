@@ -6,7 +6,6 @@ import { keys, scale, scaleIdle, shards } from "./scaling-suites.ts";
 import type { Report } from "./table.ts";
 import { transactions } from "./transaction-suite.ts";
 import { values } from "./values-suite.ts";
-import { volume } from "./volume-suite.ts";
 
 /** A suite of `npm run bench`. `about` is its line in the help text. */
 export type Suite =
@@ -28,7 +27,6 @@ export const suites: Readonly<Record<string, Suite>> = {
   scale: { about: "three machines with 1, 2 and 3 limited processes; needs root", run: scale },
   "scale-idle": { about: "processor time of an idle node among 3 and among 24", run: scaleIdle },
   keys: { about: "writes and reads with more and more keys", run: keys },
-  volume: { about: "gigabytes on each node: rates, memory, restart, catching up", run: volume },
   transactions: { about: "transactions over two shards beside single writes", run: transactions },
   idle: { about: "processor time and memory without load", run: idle },
   memory: { about: "memory under load", run: memory },
@@ -104,9 +102,9 @@ export const suites: Readonly<Record<string, Suite>> = {
     about: "a user above its limit, JWTs, and invalid ones [--rounds N --seconds N --limit N]",
     program: "teams.ts",
   },
-  "large-store": {
-    about: "reads as a store grows [--gigabytes LIST --row-bytes N --budget-mib N --data DIR]",
-    program: "large-store.ts",
+  growth: {
+    about: "load, latencies, costs and a restart with up to millions of keys, beside etcd",
+    program: "growth.ts",
   },
   disk: { about: "disk space for each key", program: "disk.ts" },
   start: {

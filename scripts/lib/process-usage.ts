@@ -23,6 +23,11 @@ export function writtenBytesOf(pid: number): number {
   return Number(/^write_bytes: (\d+)/m.exec(readFileSync(`/proc/${pid}/io`, "utf8"))?.[1]);
 }
 
+/** Returns the bytes that a process has passed to `write` and its like, for files and sockets. */
+export function outputBytesOf(pid: number): number {
+  return Number(/^wchar: (\d+)/m.exec(readFileSync(`/proc/${pid}/io`, "utf8"))?.[1]);
+}
+
 /** Returns the bytes that a process has read from disks, and not from the page cache. */
 export function readBytesOf(pid: number): number {
   return Number(/^read_bytes: (\d+)/m.exec(readFileSync(`/proc/${pid}/io`, "utf8"))?.[1]);

@@ -1,0 +1,73 @@
+import { Agent, request } from "node:http";
+import { text } from "node:stream/consumers";
+import { EtcdClient } from "../etcd-client.ts";
+import type { Store } from "../store.ts";
+
+/** A key and its value. */
+export type Pair = readonly [key: string, value: string];
+
+/** Sends requests to the nodes in turn. A call rejects if it fails, and never retries. */
+export interface Driver {
+  /** Resolves to the size of the value, or to 0 if there is none. The read is linearizable. */
+  readonly get: (key: string) => Promise<number>;
+  readonly put: (key: string, value: string) => Promise<unknown>;
+  readonly putMany: (pairs: readonly Pair[]) => Promise<unknown>;
+  readonly close: () => void;
+}
+
+/** Returns a driver that uses HTTP/1.1 for Flotilla, and gRPC for etcd. */
+export function driverOf({ dialect, urls }: Store): Driver {
+  return dialect === "etcd" ? etcdDriver(urls) : flotillaDriver(urls);
+}
+
+function flotillaDriver(urls: readonly string[]): Driver {
+  // Idle connections are closed here first, so that no request meets one that a node is closing.
+  const agent = new Agent({ keepAlive: true, timeout: 2000 });
+  let sent = 0;
+  const send = (method: string, path: string, body?: string): Promise<string> =>
+    new Promise((resolve, reject) => {
+      const url = `${urls[sent++ % urls.length]}${path}`;
+      const headers = method === "POST" ? { "content-type": "application/json" } : {};
+      const outgoing = request(url, { method, agent, headers }, (response) => {
+        const status = response.statusCode ?? 0;
+        text(response).then(
+          (answer) => (status < 300 ? resolve(answer) : reject(new Error(`${status} ${answer}`))),
+          reject,
+        );
+      });
+      outgoing.on("error", reject).end(body);
+    });
+  return {
+    get: async (key) => (await send("GET", `/v1/kv/${key}`)).length,
+    put: (key, value) => send("PUT", `/v1/kv/${key}`, value),
+    putMany: async (pairs) => {
+      const operations = pairs.map(([key, value]) => ({ op: "put", key, value }));
+      const answer = await send("POST", "/v1/batch", JSON.stringify({ operations }));
+      const { results } = JSON.parse(answer) as { results: readonly { status: number }[] };
+      const failure = results.find(({ status }) => status >= 300);
+      if (failure !== undefined) {
+        throw new Error(JSON.stringify(failure));
+      }
+    },
+    close: () => agent.destroy(),
+  };
+}
+
+function etcdDriver(urls: readonly string[]): Driver {
+  const clients = urls.map((url) => new EtcdClient(url));
+  let sent = 0;
+  const call: EtcdClient["call"] = (name, message) =>
+    clients[sent++ % clients.length]?.call(name, message) ?? Promise.reject(new Error("no node"));
+  const putOf = ([key, value]: Pair): object => ({
+    key: Buffer.from(key),
+    value: Buffer.from(value),
+  });
+  return {
+    get: async (key) =>
+      (await call("KV/Range", { key: Buffer.from(key) })).kvs[0]?.value.length ?? 0,
+    put: (key, value) => call("KV/Put", putOf([key, value])),
+    putMany: (pairs) =>
+      call("KV/Txn", { success: pairs.map((pair) => ({ request_put: putOf(pair) })) }),
+    close: () => clients.forEach((client) => client.close()),
+  };
+}
