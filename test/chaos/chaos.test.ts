@@ -54,6 +54,7 @@ async function plantViolations(context: TestContext, record: RunRecord): Promise
       "footprint",
       { plan: { ...record.plan, seconds: 1800 }, figures: { ...sound, footprints: grown } },
     ],
+    ["a stored key that is lost", "stored", { wrongStored: [{ what: "a key is missing" }] }],
     ["a process that ends", "surprise", { surprises: [{ what: "n1 ended" }] }],
   ];
   assert.ok(operations.length > 0 && streams.length > 0 && sightings.length > 0);

@@ -11,10 +11,12 @@ import {
   inContainers,
   networkKinds,
   type Plan,
+  withStoredKeys,
 } from "./plan.ts";
 import { type Footprint, readRecord, type RunRecord, writeRecord } from "./record.ts";
 import { ChaosRun } from "./run.ts";
 import { SmallDisks } from "./small-disks.ts";
+import { storedKeysOf } from "./stored-keys.ts";
 import { type RunResult, verdictTable } from "./table.ts";
 import { judge } from "./verdict.ts";
 
@@ -27,6 +29,7 @@ Runs clusters of real processes under attack and checks what they promised. Each
 --runs N       that many runs; 1 if neither is given
 --seconds N    how long clients work in each run (60)
 --faults LIST  what is done to it, mixed by the seed (all): ${faultKinds.join(", ")}
+--stored-keys N  each cluster begins with N keys (0); --minutes is then one run, unless --seconds is given
 --containers   the cluster of docker-compose.yml in containers; faults: ${containerKinds.join(", ")}
 --each         every run with one kind of faults, one after the other, then one with all of them
 --seed N       of the first run; the next has the next (a random one)
@@ -39,7 +42,8 @@ const { values } = parseArgs({
   options: {
     minutes: { type: "string" },
     runs: { type: "string" },
-    seconds: { type: "string", default: "60" },
+    seconds: { type: "string" },
+    "stored-keys": { type: "string", default: "0" },
     faults: { type: "string", default: "all" },
     containers: { type: "boolean", default: false },
     each: { type: "boolean", default: false },
@@ -101,7 +105,11 @@ function impossibleHere(kinds: readonly FaultKind[]): readonly FaultKind[] {
 async function runMany(kinds: readonly FaultKind[]): Promise<void> {
   const startedMs = performance.now();
   const minutes = values.minutes === undefined ? 0 : Number(values.minutes);
-  const runs = Number(values.runs ?? (minutes > 0 ? Infinity : 1));
+  const storedKeys = storedKeysOf(values["stored-keys"]);
+  // Short runs would spend most of the time on loading their keys.
+  const isOneRun = storedKeys > 0 && minutes > 0 && values.seconds === undefined;
+  const seconds = isOneRun ? 60 * minutes : Number(values.seconds ?? 60);
+  const runs = Number(values.runs ?? (minutes > 0 && !isOneRun ? Infinity : 1));
   const firstSeed = Number(values.seed ?? Math.floor(Math.random() * 1e6));
   const results: RunResult[] = [];
   for (let at = 0; at < runs; at += 1) {
@@ -110,7 +118,8 @@ async function runMany(kinds: readonly FaultKind[]): Promise<void> {
     if (minutes > 0 && isOver && at > 0) {
       break;
     }
-    const plan = drawPlan(seed, values.each ? oneOf(kinds, seed) : kinds, Number(values.seconds));
+    const drawn = drawPlan(seed, values.each ? oneOf(kinds, seed) : kinds, seconds);
+    const plan = withStoredKeys(drawn, storedKeys);
     results.push(await runOne(values.containers ? inContainers(plan) : plan));
   }
   console.log(`\n${verdictTable(values.results === undefined ? results : readResults())}`);

@@ -56,6 +56,8 @@ export interface Plan {
   readonly watchers: number;
   /** Number of writes that fill caches and logs before the clients start. See ballast.ts. */
   readonly ballastWrites: number;
+  /** Number of keys that the cluster has before the clients start. See stored-keys.ts. */
+  readonly storedKeys: number;
 }
 
 /**
@@ -97,7 +99,15 @@ export function drawPlan(seed: number, kinds: readonly FaultKind[], seconds: num
     },
     watchers: random.between(3, 6),
     ballastWrites: seconds >= soakSecondsMin ? 150_000 : 0,
+    storedKeys: 0,
   };
+}
+
+/** Returns the same plan for a cluster that begins with this number of keys. */
+export function withStoredKeys(plan: Plan, storedKeys: number): Plan {
+  // In tiny chunks, the snapshot of a large shard would outlast many faults.
+  const snapshotChunkBytes = storedKeys > 100_000 ? 262_144 : plan.snapshotChunkBytes;
+  return { ...plan, storedKeys, snapshotChunkBytes };
 }
 
 /** Returns the same plan for the containers of docker-compose.yml. */

@@ -78,6 +78,8 @@ export interface RunRecord extends Observations {
    * or a shard that does not recover.
    */
   readonly surprises: readonly { readonly what: string }[];
+  /** Wrong answers about the stored keys, which are in no history. */
+  readonly wrongStored: readonly { readonly what: string }[];
 }
 
 /** Returns the part of a record that comes from the history of the clients. */
@@ -118,6 +120,7 @@ export function readRecord(file: string): RunRecord {
     sightings: [],
     deeds: [],
     surprises: [],
+    wrongStored: [],
   };
   for (const line of lines) {
     const { of, ...item } = JSON.parse(line) as { of: string };

@@ -14,6 +14,7 @@ import { Observer } from "./observer.ts";
 import { calmShares, inRounds, type Plan, victimsMax } from "./plan.ts";
 import { findTags, Pulses } from "./pulses.ts";
 import { type Figures, recordedHistory, type RunRecord } from "./record.ts";
+import { StoredKeys, storedPrefix } from "./stored-keys.ts";
 import { type Trial, TrialCluster } from "./trial.ts";
 
 /**
@@ -26,6 +27,8 @@ const livenessMs = 20_000;
  * received all changes.
  */
 const settleMs = 30_000;
+/** Further time for each stored key, which a node may have to receive in a snapshot. */
+const settleMsPerKey = 0.1;
 const finalReadAttempts = 20;
 const finalReaders = 8;
 /** Maximum number of operations on one key. Long histories take much longer to check. */
@@ -44,6 +47,7 @@ export class ChaosRun {
   readonly #history = new History();
   readonly #observer: Observer;
   readonly #pulses: Pulses;
+  readonly #stored: StoredKeys;
   readonly #clients: readonly Client[];
   readonly #watchers: readonly ResumingWatcher[];
   readonly #deeds: { atMs: number; what: string }[] = [];
@@ -59,7 +63,8 @@ export class ChaosRun {
   /** The changes that all watchers had received when the run ended. */
   #streams: RunRecord["streams"] = [];
 
-  private constructor(plan: Plan, trial: Trial, surprises: { what: string }[]) {
+  private constructor(plan: Plan, trial: Trial, stored: StoredKeys, surprises: { what: string }[]) {
+    this.#stored = stored;
     this.#plan = plan;
     this.#trial = trial;
     this.#surprises = surprises;
@@ -88,7 +93,7 @@ export class ChaosRun {
     });
     this.#watchers = Array.from({ length: plan.watchers }, (_, at) => {
       const prefix = at === 0 ? "" : this.#random.pick(watchedPrefixes);
-      return new ResumingWatcher(prefix, () => urls);
+      return new ResumingWatcher(prefix, () => urls, storedPrefix);
     });
   }
 
@@ -107,13 +112,18 @@ export class ChaosRun {
     const trial: Trial = plan.isInContainers
       ? await ContainerTrial.start(directory)
       : await TrialCluster.start(plan, directory, random, onSurprise);
+    const stored = new StoredKeys(plan.storedKeys, () => trial.urls, new Prng(plan.seed ^ 0x570));
     try {
+      if (stored.count > 0) {
+        onDeed(`loading ${stored.count} keys`);
+        await stored.load();
+      }
       await writeBallast(trial.urls, plan.ballastWrites);
     } catch (error) {
       await trial.stop();
       throw error;
     }
-    const run = new ChaosRun(plan, trial, surprises);
+    const run = new ChaosRun(plan, trial, stored, surprises);
     try {
       const figures = await run.#live(onDeed);
       await run.#stop();
@@ -126,6 +136,7 @@ export class ChaosRun {
 
   async #stop(): Promise<void> {
     await Promise.all(this.#watchers.map((watcher) => watcher.stop()));
+    await this.#stored.stop();
     await this.#observer.stop();
     await this.#trial.stop();
     this.#eventLoop.disable();
@@ -142,6 +153,7 @@ export class ChaosRun {
     const startMs = performance.now();
     this.#pulses.start(tags);
     this.#clients.forEach((client) => client.start());
+    this.#stored.start();
     // The processes warm up in the first half of the phase without faults. The rate is measured in
     // the second half.
     await delay(calmMs / 2);
@@ -167,10 +179,12 @@ export class ChaosRun {
     const { longestOutageMs } = this.#pulses;
     await Promise.all(this.#clients.map((client) => client.stop()));
     await this.#pulses.stop();
+    await this.#stored.stop();
     // No more times are measured from here on, so pauses of this program no longer matter.
     this.#eventLoop.disable();
     await this.#readAll();
     await this.#settle();
+    await this.#checkStored(onDeed);
     return {
       ...this.#history.counts,
       calmRate,
@@ -254,9 +268,10 @@ export class ChaosRun {
 
   /** Waits until all replicas reach the same index and all watchers have received all changes. */
   async #settle(): Promise<void> {
-    const apart = await this.#observer.converged(settleMs);
+    const limitMs = settleMs + settleMsPerKey * this.#stored.count;
+    const apart = await this.#observer.converged(limitMs);
     apart.forEach((shard) => this.#surprise(`replicas of shard ${shard} do not come together`));
-    const deadline = performance.now() + settleMs;
+    const deadline = performance.now() + limitMs;
     while (performance.now() < deadline && checkWatchStreams(this.#watchers, []).length > 0) {
       await delay(500);
     }
@@ -273,6 +288,15 @@ export class ChaosRun {
     doubts.filter((line) => !line.endsWith(" 0")).forEach((line) => this.#surprise(line));
   }
 
+  async #checkStored(onDeed: (what: string) => void): Promise<void> {
+    const { count, done } = this.#stored;
+    if (count > 0) {
+      const work = `${done.reads} reads and ${done.writes} writes`;
+      this.#did(`checking ${count} stored keys after ${work}`, onDeed);
+      await this.#attempt("the stored keys cannot be checked", () => this.#stored.check());
+    }
+  }
+
   #record(figures: Figures): RunRecord {
     return {
       plan: this.#plan,
@@ -282,6 +306,7 @@ export class ChaosRun {
       sightings: this.#observer.sightings,
       deeds: this.#deeds,
       surprises: this.#surprises,
+      wrongStored: this.#stored.violations.map((what) => ({ what })),
     };
   }
 

@@ -1,9 +1,12 @@
 import { execFileSync } from "node:child_process";
-import { appendFileSync, mkdirSync, mkdtempSync, rmSync } from "node:fs";
+import { appendFileSync, mkdirSync, mkdtempSync, rmSync, statfsSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 
 const ballastStep = Buffer.alloc(64 * 1024, 1);
+/** Filling more would pause this program for too long, so a larger disk first shrinks. */
+const ballastMiBMax = 512;
+const shrunkFreeMiB = 64;
 
 /**
  * Creates a small file system for the data of each node, so that a test can fill it. This needs the
@@ -13,6 +16,7 @@ export class SmallDisks {
   readonly #directory: string;
   readonly #sizeMiB: number;
   readonly #mounted: string[] = [];
+  readonly #shrunk = new Set<string>();
 
   constructor(directory: string, sizeMiB = 64) {
     this.#directory = directory;
@@ -44,6 +48,11 @@ export class SmallDisks {
 
   /** Uses all free space of a node's disk. */
   fill(id: string): void {
+    const { blocks, bfree, bsize } = statfsSync(join(this.#directory, id));
+    if ((bfree * bsize) / 2 ** 20 > ballastMiBMax) {
+      this.#resize(id, Math.ceil(((blocks - bfree) * bsize) / 2 ** 20) + shrunkFreeMiB);
+      this.#shrunk.add(id);
+    }
     const ballast = this.#ballast(id);
     for (let step = ballastStep; step.length > 0;) {
       try {
@@ -58,12 +67,20 @@ export class SmallDisks {
 
   free(id: string): void {
     rmSync(this.#ballast(id), { force: true });
+    if (this.#shrunk.delete(id)) {
+      this.#resize(id, this.#sizeMiB);
+    }
   }
 
   unmountAll(): void {
     for (const path of this.#mounted.splice(0)) {
       execFileSync("umount", ["-l", path], { stdio: "pipe" });
     }
+  }
+
+  #resize(id: string, sizeMiB: number): void {
+    const options = ["-o", `remount,size=${sizeMiB}m`, join(this.#directory, id)];
+    execFileSync("mount", options, { stdio: "pipe" });
   }
 
   #ballast(id: string): string {

@@ -14,6 +14,7 @@ import { FaultyNetwork } from "./network.ts";
 import type { Plan } from "./plan.ts";
 import type { Footprint } from "./record.ts";
 import { SmallDisks } from "./small-disks.ts";
+import { storedMiB } from "./stored-keys.ts";
 
 /** Matches the log of a node that has stopped because its disk is full. */
 const saysDiskFull = /disk_full|disk is full/;
@@ -40,6 +41,7 @@ export interface TrialOptions extends Pick<
 > {
   /** Number of further nodes. Each of them joins the cluster when it is started with `restart`. */
   readonly spares?: number;
+  /** Size of a small disk, without the room for stored keys. */
   readonly diskMiB?: number;
 }
 
@@ -76,7 +78,7 @@ export class TrialCluster implements Trial {
     firstPort: number,
     random: Prng,
     onSurprise: (what: string) => void,
-    { spares = 0, diskMiB, ...options }: TrialOptions,
+    { spares = 0, diskMiB = 64, ...options }: TrialOptions,
   ) {
     const { shards, replicationFactor, retainedEntries, snapshotChunkBytes } = plan;
     const nodes = plan.nodes + spares;
@@ -128,7 +130,8 @@ export class TrialCluster implements Trial {
       pid: () => node.pid,
     }));
     this.network = plan.usesProxies ? new FaultyNetwork(networkNodes, random) : null;
-    this.disks = plan.usesSmallDisks ? new SmallDisks(dataDirectory, diskMiB) : null;
+    const sizeMiB = diskMiB + storedMiB(plan.storedKeys);
+    this.disks = plan.usesSmallDisks ? new SmallDisks(dataDirectory, sizeMiB) : null;
     for (const { id } of local.nodes) {
       this.#logs.set(id, createWriteStream(join(directory, `${id}.log`)));
     }

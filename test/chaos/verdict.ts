@@ -43,6 +43,7 @@ const stepsMax = 2_000_000;
 export function judge(record: RunRecord): Verdict {
   const { violations, undecided } = judgeObservations(record);
   const found = {
+    stored: record.wrongStored.map(({ what }) => what),
     footprint: checkFootprints(record),
     // If this program was paused, the nodes may have been paused, too. Surprises, such as slow
     // answers, then prove nothing and are ignored. The other checks remain, because wrong answers

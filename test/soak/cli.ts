@@ -5,21 +5,24 @@ import { setTimeout as delay } from "node:timers/promises";
 import { parseArgs } from "node:util";
 import { faultKinds } from "../chaos/plan.ts";
 import { SmallDisks } from "../chaos/small-disks.ts";
+import { storedKeysOf } from "../chaos/stored-keys.ts";
 import { Soak } from "./soak.ts";
 import { Stage } from "./stage.ts";
 
-const usage = `npm run soak -- [--minutes 60] [--seed N] [--keep DIR]
+const usage = `npm run soak -- [--minutes 60] [--seed N] [--stored-keys N] [--keep DIR]
 
 Runs one cluster of real processes with all workloads, operations and faults, and checks its
 guarantees and its use of resources. Needs Linux.
 
---minutes N  the test ends with the first round that passes this time (60)
---seed N     decides the operations of each round (a random one)
---keep DIR   where a failure leaves its logs and its history (chaos-results)`;
+--minutes N      the test ends with the first round that passes this time (60)
+--seed N         decides the operations of each round (a random one)
+--stored-keys N  the cluster gets this many keys before the time begins (0)
+--keep DIR       where a failure leaves its logs and its history (chaos-results)`;
 
 interface Settings {
   readonly minutes: number;
   readonly seed: number;
+  readonly storedKeys: number;
   readonly keep: string;
 }
 
@@ -29,6 +32,7 @@ function readSettings(): Settings | null {
     options: {
       minutes: { type: "string", default: "60" },
       seed: { type: "string", default: String(Math.floor(Math.random() * 1e6)) },
+      "stored-keys": { type: "string", default: "0" },
       keep: { type: "string", default: "chaos-results" },
       help: { type: "boolean", default: false },
     },
@@ -40,6 +44,7 @@ function readSettings(): Settings | null {
   if (!/^\d{1,9}$/.test(seed)) {
     throw new Error(`--seed must be a whole number of up to nine digits, not "${seed}"`);
   }
+  const storedKeys = storedKeysOf(values["stored-keys"]);
   if (keep === "") {
     throw new Error("--keep must name a directory");
   }
@@ -51,11 +56,11 @@ function readSettings(): Settings | null {
   }
   // A directory that cannot be made should not show only after an hour.
   mkdirSync(keep, { recursive: true });
-  return { minutes: Number(minutes), seed: Number(seed), keep };
+  return { minutes: Number(minutes), seed: Number(seed), storedKeys, keep };
 }
 
 /** Resolves to the exit code. Listeners for `exit` then kill the processes and delete the data. */
-async function soakWith({ minutes, seed, keep }: Settings): Promise<number> {
+async function soakWith({ minutes, seed, storedKeys, keep }: Settings): Promise<number> {
   const directory = mkdtempSync(join(tmpdir(), "flotilla-soak-"));
   process.on("exit", () => rmSync(directory, { recursive: true, force: true, maxRetries: 5 }));
   const canMount = SmallDisks.arePossible();
@@ -66,7 +71,15 @@ async function soakWith({ minutes, seed, keep }: Settings): Promise<number> {
   process.on("uncaughtException", (error) => onSurprise(error.stack ?? String(error)));
   let soak: Soak | undefined;
   try {
-    const options = { seed, minutes, faults, directory, print: console.log, onSurprise };
+    const options = {
+      seed,
+      minutes,
+      storedKeys,
+      faults,
+      directory,
+      print: console.log,
+      onSurprise,
+    };
     soak = new Soak(await Promise.race([surprised, Stage.start(options)]));
     await Promise.race([surprised, soak.run()]);
     console.log(`seed ${seed} has passed`);
@@ -83,7 +96,8 @@ async function soakWith({ minutes, seed, keep }: Settings): Promise<number> {
       cpSync(join(directory, log), join(kept, log));
     }
     console.error(`the logs and the history of the last round are in ${kept}`);
-    console.error(`to try again: npm run soak -- --minutes ${minutes} --seed ${seed}`);
+    const stored = storedKeys > 0 ? ` --stored-keys ${storedKeys}` : "";
+    console.error(`to try again: npm run soak -- --minutes ${minutes} --seed ${seed}${stored}`);
     return 1;
   }
 }

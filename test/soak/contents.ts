@@ -3,10 +3,11 @@ import { rm } from "node:fs/promises";
 import { join } from "node:path";
 import { openTarget } from "../../storage/backup/targets/open-target.ts";
 import { readBackup } from "../../storage/backup/read.ts";
+import { storedPrefix } from "../chaos/stored-keys.ts";
 import type { KvRecord } from "../checkers/kv-model.ts";
 import type { Stage } from "./stage.ts";
 
-/** The keys of a backup. A large value appears as its digest. */
+/** The keys of a backup, without the stored keys. A large value appears as its digest. */
 export interface Contents {
   readonly native: ReadonlyMap<string, KvRecord>;
   /** The keys of the namespace. */
@@ -45,22 +46,31 @@ export function backupPathOf(stage: Stage): string {
   return join(stage.options.directory, "backup");
 }
 
-/** Takes a backup with the command, in place of the previous one, and reads it. */
+/**
+ * Takes a backup with the command, in place of the previous one, and reads it. Rejects unless it
+ * has as many stored keys as were loaded.
+ */
 export async function takeBackup(stage: Stage): Promise<Contents> {
   const path = backupPathOf(stage);
   await rm(path, { recursive: true, force: true });
   await stage.command(() => ["backup", path]);
   const [native, etcd] = [new Map<string, KvRecord>(), new Map<string, KvRecord>()];
   const textOf = (bytes: Uint8Array): string => Buffer.from(bytes).toString();
+  let stored = 0;
   for await (const { records } of (await readBackup(await openTarget(path))).batches()) {
     for (const record of records) {
-      if (record.type === "key" || record.type === "namespace_key") {
+      if (record.type === "key" && textOf(record.key).startsWith(storedPrefix)) {
+        stored += 1;
+      } else if (record.type === "key" || record.type === "namespace_key") {
         const large = record.type === "key" ? record.large : undefined;
         const value = large ? Buffer.from(large.sha256).toString("hex") : textOf(record.value);
         const found = { value, revision: Number(record.modRevision), version: record.version };
         (record.type === "key" ? native : etcd).set(textOf(record.key), found);
       }
     }
+  }
+  if (stored !== stage.stored.count) {
+    throw new Error(`backup: it has ${stored} stored keys, not ${stage.stored.count}`);
   }
   return { native, etcd };
 }

@@ -1,6 +1,7 @@
 import { randomUUID } from "node:crypto";
 import type { ClusterJob } from "../../client/index.ts";
 import { newestFeatureLevel } from "../../cluster/feature-level.ts";
+import { storedPrefix } from "../chaos/stored-keys.ts";
 import { clusterSeenBy } from "../support/cluster-view.ts";
 import { backupPathOf, type Contents, differences, takeBackup } from "./contents.ts";
 import { demand, isDataShard, type Round } from "./round.ts";
@@ -107,7 +108,8 @@ export async function restorePrefix(round: Round, prefix: string): Promise<void>
  * the same values and versions. The processes stay, so that a leak of restores would show.
  */
 export async function restoreAll(stage: Stage, latest: Contents): Promise<void> {
-  for (const prefix of new Set([...latest.native.keys()].map((key) => key.slice(0, 1)))) {
+  const initials = [...latest.native.keys()].map((key) => key.slice(0, 1));
+  for (const prefix of new Set([storedPrefix, ...initials])) {
     await stage.until("the deletion of all keys", () => stage.client.deletePrefix(prefix));
   }
   await request(stage, "delete the namespace", async () => {

@@ -62,11 +62,15 @@ export async function loseAndRecover(round: Round, movesArcs: boolean): Promise<
     await workloads.writeSurely(largeKey, { type: "delete", condition: null });
   }
   // The plan announces the loss of older keys separately. Their chunks can be in any shard.
-  const isOld = ([key]: readonly [string, string], at: number): boolean =>
-    plan.lostKeys.some(
-      ({ shard }) => at === 0 || rings.some((ring) => ring.shardOf(Buffer.from(key)) === shard),
+  const mayBeLost = (key: string): boolean =>
+    plan.lostKeys.some(({ shard }) => rings.some((it) => it.shardOf(Buffer.from(key)) === shard));
+  if (plan.lostKeys.length > 0) {
+    await putAll(
+      stage,
+      heritageEntries.filter(([key], at) => at === 0 || mayBeLost(key)),
     );
-  await putAll(stage, heritageEntries.filter(isOld));
+    await stage.stored.load(mayBeLost);
+  }
   for (const id of lost) {
     await stage.wipe(id);
   }

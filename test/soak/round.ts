@@ -3,6 +3,7 @@ import { isDeepStrictEqual } from "node:util";
 import { Observer } from "../chaos/observer.ts";
 import { findTags } from "../chaos/pulses.ts";
 import { type Observations, recordedHistory } from "../chaos/record.ts";
+import { storedPrefix } from "../chaos/stored-keys.ts";
 import { judgeObservations } from "../chaos/verdict.ts";
 import type { KvRecord } from "../checkers/kv-model.ts";
 import type { JobEvent } from "../checkers/queues.ts";
@@ -49,7 +50,9 @@ export class Round {
 
   /** Starts the watchers, and then the clients. */
   static async start(stage: Stage, number: number, heritage: Heritage): Promise<Round> {
-    const watchers = ["", "{"].map((prefix) => new ResumingWatcher(prefix, () => stage.urls));
+    const watchers = ["", "{"].map(
+      (prefix) => new ResumingWatcher(prefix, () => stage.urls, storedPrefix),
+    );
     let begun = 0;
     watchers.forEach((watcher) => void watcher.begun.then(() => (begun += 1)));
     await stage.until("the first event of each watch", async () => begun === watchers.length);

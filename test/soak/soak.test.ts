@@ -78,7 +78,13 @@ test("a node that ends fails the test, which keeps the logs", { skip }, async (c
 });
 
 test("a wrong argument is named, and nothing starts", async (context) => {
-  for (const wrong of ["--minutes=0", "--minutes=1h", "--seed=1.5", "--hours=1"]) {
+  for (const wrong of [
+    "--minutes=0",
+    "--minutes=1h",
+    "--seed=1.5",
+    "--stored-keys=1e6",
+    "--hours=1",
+  ]) {
     const { code, output } = await (await soak(context, wrong)).ended;
     assert.equal(code, 2);
     assert.ok(output.split("\n")[0]?.includes(wrong.replace(/=.*/, "")), output);

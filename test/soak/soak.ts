@@ -69,6 +69,10 @@ export class Soak {
     print(`operations: ${list([...operationKinds, "real losses", "repeated commands"])}`);
     print(`features: ${list([...featureCounts, "restore points"])}`);
     print(`faults: ${list(faults)}`);
+    const { count, done } = stage.stored;
+    if (count > 0) {
+      print(`stored keys: ${count}, with ${done.reads} reads and ${done.writes} writes`);
+    }
     this.#judgeResources();
   }
 
@@ -114,7 +118,10 @@ export class Soak {
       }
       isBusy = false;
     };
+    stage.stored.start();
     await Promise.all([causeFaults(), work()]);
+    // A recovery may lose the latest writes, which the check of the stored keys does not allow.
+    await stage.stored.stop();
     if (kinds.has("recovery")) {
       await loseAndRecover(round, stage.random.chance(0.7));
     }
@@ -122,6 +129,8 @@ export class Soak {
     if (kinds.has("whole restore")) {
       await operations.restoreAll(stage, latest);
     }
+    await stage.stored.check();
+    demand(stage.stored.violations.map((what) => `stored: ${what}`));
     kinds.forEach((kind) => stage.count(kind));
     await this.#deleteKeysOfRound();
     for (const sample of await stage.sample()) {
@@ -145,7 +154,7 @@ export class Soak {
     return { native, etcd: new Map(etcd) };
   }
 
-  /** Leaves only the heritage, so that the cluster has the same data at each sample. */
+  /** Leaves only the heritage and the stored keys, so that each sample sees as much data. */
   async #deleteKeysOfRound(): Promise<void> {
     const stage = this.#stage;
     for (const prefix of ["mortal-", "round", "{"]) {

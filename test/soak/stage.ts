@@ -7,7 +7,8 @@ import { Flotilla } from "../../client/index.ts";
 import type { LocalNode } from "../../scripts/lib/local-cluster.ts";
 import { usageOf } from "../../scripts/lib/process-usage.ts";
 import { drawFault, type Scene } from "../chaos/faults.ts";
-import { drawPlan, type FaultKind, inRounds } from "../chaos/plan.ts";
+import { drawPlan, type FaultKind, inRounds, withStoredKeys } from "../chaos/plan.ts";
+import { StoredKeys } from "../chaos/stored-keys.ts";
 import { TrialCluster } from "../chaos/trial.ts";
 import { previousRelease, unpackRelease } from "../e2e/previous-release.ts";
 import { freePorts } from "../support/cluster.ts";
@@ -25,6 +26,10 @@ export const spareVoter = "n4";
 export const spareReader = "n5";
 export const namespace = "soak";
 
+const jobMsPerKey = 1;
+/** Scheduled backups are a minute apart for each so many stored keys, or they would never pause. */
+const keysPerBackupMinute = 100_000;
+
 const endsProcess: readonly FaultKind[] = ["kill", "kill-all", "term", "disk-full"];
 const nodeFlags = ["--expose-gc", `--import=${new URL("probe.mjs", import.meta.url).href}`];
 
@@ -34,6 +39,8 @@ type Probed = "objectsMiB" | "codeMiB" | "buffersMiB" | "heapPagesMiB" | "timers
 export interface StageOptions {
   readonly seed: number;
   readonly minutes: number;
+  /** Number of keys that the cluster gets before the first round. */
+  readonly storedKeys: number;
   readonly faults: readonly FaultKind[];
   /** An empty directory for data, logs and backups. */
   readonly directory: string;
@@ -60,6 +67,7 @@ export class Stage {
   readonly client: Flotilla;
   /** The addresses of the members. The array changes in place, so that clients follow. */
   readonly urls: string[];
+  readonly stored: StoredKeys;
   readonly outdated: Set<string>;
   readonly holding: Set<string>;
   /** How often each operation and each fault has happened. */
@@ -69,8 +77,10 @@ export class Stage {
   readonly #probes: Processes["probes"];
   readonly #faults: Readonly<Record<"ending" | "other", Generator<FaultKind, never>>>;
   readonly #faultRandom: Prng;
-  readonly #startMs = performance.now();
+  /** Time limit of a job or a command, which may have to copy all stored keys. */
+  readonly #jobMs: number;
   readonly #exit = new AbortController();
+  #startMs = performance.now();
   /** Time before which no fault ends a process. Starts are costly, so they get little time. */
   #sparedUntilMs = 0;
   #lastArchive = { minute: 0, sizeMiB: 0 };
@@ -87,6 +97,9 @@ export class Stage {
     const order = this.random.fork();
     this.#faults = { ending: inRounds(ending, order.fork()), other: inRounds(other, order) };
     this.urls = [...trial.urls];
+    const { storedKeys, seed } = options;
+    this.stored = new StoredKeys(storedKeys, () => this.urls, new Prng(seed ^ 0x570));
+    this.#jobMs = limits.jobMs + jobMsPerKey * storedKeys;
     this.client = new Flotilla({
       endpoints: trial.urls,
       token: adminToken,
@@ -98,9 +111,9 @@ export class Stage {
     process.prependListener("exit", () => this.#exit.abort());
   }
 
-  /** Starts three nodes of the previous release. */
+  /** Starts three nodes of the previous release, and loads the stored keys. */
   static async start(options: StageOptions): Promise<Stage> {
-    const { seed, faults, minutes, directory, print, onSurprise } = options;
+    const { seed, faults, minutes, storedKeys, directory, print, onSurprise } = options;
     await mkdir(join(directory, "release"));
     const oldFile = await unpackRelease(previousRelease, join(directory, "release"));
     if (oldFile === null) {
@@ -116,11 +129,12 @@ export class Stage {
       probes: new Map(),
     };
     const plan = {
-      ...drawPlan(seed, faults, 60 * minutes),
+      ...withStoredKeys(drawPlan(seed, faults, 60 * minutes), storedKeys),
       ...{ nodes: 3, shards: 3, replicationFactor: 3 },
       // Small limits are reached soon, after which nothing may grow.
       retainedEntries: 100,
     };
+    const backupMinutes = Math.max(1, Math.ceil(storedKeys / keysPerBackupMinute));
     const trial = await TrialCluster.start(plan, directory, new Prng(seed ^ 0x0e7), onSurprise, {
       spares: 2,
       diskMiB: 512,
@@ -130,7 +144,7 @@ export class Stage {
         "--idle-when-removed",
         `--bootstrap-token-file=${join(directory, "token")}`,
         `--backup-target=${join(directory, "archive")}`,
-        ...["--backup-interval=1m", "--backup-keep=2"],
+        ...[`--backup-interval=${backupMinutes}m`, "--backup-keep=2"],
         ...["--backup-continuous", "--backup-segment-interval=2s"],
         ...(processes.holding.has(id) ? [`--feature-level=${previousRelease.featureLevel}`] : []),
         ...(id === spareReader ? ["--role=reader"] : []),
@@ -143,10 +157,16 @@ export class Stage {
         }
       },
     });
-    return new Stage(options, trial, processes);
+    const stage = new Stage(options, trial, processes);
+    if (storedKeys > 0) {
+      stage.note(`loading ${storedKeys} keys`);
+      await stage.stored.load();
+      stage.#startMs = performance.now();
+    }
+    return stage;
   }
 
-  /** Time since the cluster was ready. */
+  /** Time since the cluster was ready, and had its stored keys. */
   get minute(): number {
     return (performance.now() - this.#startMs) / 60_000;
   }
@@ -180,7 +200,7 @@ export class Stage {
   /** Repeats `ask` until it neither fails nor resolves to null or false. */
   until<T>(what: string, ask: () => Promise<T | null | false>): Promise<T> {
     let isFirst = true;
-    return eventually(what, limits.jobMs, async () => {
+    return eventually(what, this.#jobMs, async () => {
       await delay(isFirst ? 0 : 400);
       isFirst = false;
       const answer = await ask();
@@ -226,7 +246,7 @@ export class Stage {
     await this.until("the success of a command", async () => {
       const args = argsOf();
       const all = [launcher, ...args, "--endpoints", this.trial.urls.join(), "--token", adminToken];
-      const options = { signal: this.#exit.signal, timeout: limits.jobMs };
+      const options = { signal: this.#exit.signal, timeout: this.#jobMs };
       try {
         return await promisify(execFile)(process.execPath, all, options);
       } catch (error) {

@@ -29,6 +29,7 @@ export class ResumingWatcher implements WatchStream {
   /** Error events that nodes have sent before they ended a stream. */
   readonly errors: string[] = [];
   readonly #urls: () => readonly string[];
+  readonly #ignoredPrefix: string | undefined;
   readonly #running: Promise<void>;
   #lastId = "";
   /**
@@ -46,8 +47,10 @@ export class ResumingWatcher implements WatchStream {
    * Starts to watch.
    *
    * @param urls returns the addresses of the nodes. It is called before each connection
+   * @param ignoredPrefix the events of keys with this prefix are received, but not kept
    */
-  constructor(prefix: string, urls: () => readonly string[]) {
+  constructor(prefix: string, urls: () => readonly string[], ignoredPrefix?: string) {
+    this.#ignoredPrefix = ignoredPrefix;
     this.prefix = prefix;
     this.#urls = urls;
     this.#running = this.#run();
@@ -101,7 +104,9 @@ export class ResumingWatcher implements WatchStream {
     if (event === "put" || event === "delete" || event === "expire") {
       const { key, revision } = JSON.parse(data) as ChangeData;
       const change = { key, revision: Number(revision), data };
-      (this.#isTellingState ? stretch?.state : stretch?.changes)?.push(change);
+      if (this.#ignoredPrefix === undefined || !key.startsWith(this.#ignoredPrefix)) {
+        (this.#isTellingState ? stretch?.state : stretch?.changes)?.push(change);
+      }
     } else if (event === "reset") {
       this.resets += 1;
       this.#isTellingState = true;
