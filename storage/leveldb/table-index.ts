@@ -65,13 +65,27 @@ export class TableIndex {
     const order = compare(this.#prefix, 0, start, key, 0, Math.min(start, key.length));
     let low = order < 0 ? last : 0;
     let high = order > 0 ? 0 : last;
+    const suffixes = this.#suffixes;
+    // The bounds between two others share as many bytes with the key as both of these do.
+    let sharedBelow = 0;
+    let sharedAbove = 0;
     while (low < high) {
       const middle = (low + high) >>> 1;
       const from = this.#endOf(middle - 1);
-      if (compare(this.#suffixes, from, this.#endOf(middle), key, start, key.length) < 0) {
+      const length = this.#endOf(middle) - from;
+      const end = Math.min(length, key.length - start);
+      let at = Math.min(sharedBelow, sharedAbove);
+      while (at < end && suffixes[from + at] === key[start + at]) {
+        at += 1;
+      }
+      if (
+        at < end ? (suffixes[from + at] ?? 0) < (key[start + at] ?? 0) : length < key.length - start
+      ) {
         low = middle + 1;
+        sharedBelow = at;
       } else {
         high = middle;
+        sharedAbove = at;
       }
     }
     const bound = this.#lastBound;
@@ -84,9 +98,13 @@ export class TableIndex {
     return Buffer.concat(block === this.blocks - 1 ? [this.#lastBound] : [this.#prefix, suffix]);
   }
 
+  offsetOf(block: number): number {
+    return this.#fields[field.count * block + field.offset] ?? 0;
+  }
+
   handleOf(block: number): BlockHandle {
     return {
-      offset: this.#fields[field.count * block + field.offset] ?? 0,
+      offset: this.offsetOf(block),
       size: this.#fields[field.count * block + field.size] ?? 0,
     };
   }

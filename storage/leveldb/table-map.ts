@@ -44,6 +44,8 @@ export class TableMap {
   readonly #malformed: () => StoreFailure;
   readonly #index: TableIndex;
   readonly #filters: Buffer;
+  readonly #filterListAt: number;
+  readonly #filterPartBits: number;
   readonly #indexAt: BlockHandle;
   readonly #filtersAt: BlockHandle;
   /** Number of data blocks. */
@@ -74,6 +76,10 @@ export class TableMap {
     this.#filtersAt = filters;
     this.#index = new TableIndex(load(index), malformed);
     this.#filters = load(filters);
+    // The filters are followed by their offsets, the offset of that list, and the size of the part
+    // of the file that each filter describes (doc/table_format.md of LevelDB 1.20).
+    this.#filterListAt = u32At(this.#filters, this.#filters.length - 5);
+    this.#filterPartBits = this.#filters.at(-1) ?? 0;
     this.blocks = this.#index.blocks;
   }
 
@@ -96,19 +102,15 @@ export class TableMap {
   }
 
   #passesFilter(block: number, keyHash: number): boolean {
-    // The filters are followed by their offsets, the offset of that list, and the size of the part
-    // of the file that each filter describes (doc/table_format.md of LevelDB 1.20).
     const filters = this.#filters;
-    const part = Math.floor(
-      this.#index.handleOf(block).offset / 2 ** filters.readUInt8(filters.length - 1),
-    );
-    const at = filters.readUInt32LE(filters.length - 5) + 4 * part;
-    const start = filters.readUInt32LE(at);
-    const end = filters.readUInt32LE(at + 4) - 1;
-    let hash = keyHash;
+    const at = this.#filterListAt + 4 * (this.#index.offsetOf(block) >>> this.#filterPartBits);
+    const start = u32At(filters, at);
+    const end = u32At(filters, at + 4) - 1;
+    const bits = (8 * (end - start)) >>> 0;
+    let hash = keyHash | 0;
     const step = (hash >>> 17) | (hash << 15);
-    for (let probes = filters.readUInt8(end); probes > 0; probes--, hash = (hash + step) >>> 0) {
-      const bit = hash % (8 * (end - start));
+    for (let probes = filters[end] ?? 0; probes > 0; probes--, hash = (hash + step) | 0) {
+      const bit = (hash >>> 0) % bits;
       if (((filters[start + (bit >>> 3)] ?? 0) & (1 << (bit & 7))) === 0) {
         return false;
       }
@@ -242,6 +244,12 @@ function matches(bytes: Buffer, size: number): boolean {
   );
 }
 
+/** Like `readUInt32LE` for a number below 2^31, without its checks. */
+function u32At(bytes: Uint8Array, at: number): number {
+  const low = (bytes[at] ?? 0) | ((bytes[at + 1] ?? 0) << 8);
+  return low | ((bytes[at + 2] ?? 0) << 16) | ((bytes[at + 3] ?? 0) << 24);
+}
+
 /** Returns the hash that LevelDB's filters are defined with. */
 export function bloomHash(key: Uint8Array): number {
   const factor = 0xc6a4a793;
@@ -254,5 +262,5 @@ export function bloomHash(key: Uint8Array): number {
     hash = Math.imul(hash + word, factor);
     hash ^= hash >>> (at + 4 <= key.length ? 16 : 24);
   }
-  return hash >>> 0;
+  return hash;
 }
