@@ -98,7 +98,7 @@ export class DataDirectory {
   static async open(options: DataDirectoryOptions): Promise<DataDirectory> {
     const { path } = options;
     await makeDirectory(path);
-    const space = await DiskSpace.open(path);
+    const space = await DiskSpace.open(path, options.stateBufferBytesMax);
     const found = await readOwnIdentity(options);
     if (found === null) {
       await refuseForeignFiles(path);

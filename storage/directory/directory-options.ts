@@ -17,6 +17,8 @@ export interface DataDirectoryOptions {
   readonly progress?: CheckProgress;
   /** Size of the write buffers of both databases together. */
   readonly writeBufferBytes?: number;
+  /** Size to which the buffer of the state may grow instead, if the disk is large. */
+  readonly stateBufferBytesMax?: number;
   /** Block cache and open files of the state; see `LevelDatabaseOptions`. */
   readonly cacheBytes?: number;
   readonly openFilesMax?: number;

@@ -18,9 +18,11 @@ export interface SpaceLimits {
    * LevelDB writes a full buffer to a file.
    */
   readonly writeBufferBytes: number;
+  /** Size of the state's buffer. It is half of that, or more if memory and disk are large. */
+  readonly stateBufferBytes: number;
   /**
    * Size of the reserve file. On a full disk, LevelDB needs this much to open a store, to flush its
-   * buffer and to compact: even reads can start a compaction.
+   * buffer and to compact.
    */
   readonly reserveBytes: number;
   /** Maximum size of the log entries to keep for slow followers. */
@@ -34,22 +36,33 @@ export interface SpaceLimits {
 const MiB = 1024 * 1024;
 const recoveryRatio = 1.25;
 
-/** Returns the limits for a file system of this size. */
-export function spaceLimits(sizeBytes: number): SpaceLimits {
+/**
+ * Returns the limits for a file system of this size.
+ *
+ * @param stateBufferBytesMax the memory that is available for the state's write buffer
+ */
+export function spaceLimits(sizeBytes: number, stateBufferBytesMax = 0): SpaceLimits {
   const writeBufferBytes = Math.min(16 * MiB, Math.max(MiB, Math.floor(sizeBytes / 64)));
+  const hundredthBytes = Math.min(1024 * MiB, Math.floor(sizeBytes / 100));
+  // A larger buffer saves compactions. It grows only while these fit into the space that a large
+  // disk keeps free anyway, so `lowBytes` depends on the disk alone.
+  const largeBytes = Math.min(stateBufferBytesMax, (hundredthBytes - 12 * MiB) / 12);
+  const stateBufferBytes = Math.floor(Math.max(writeBufferBytes / 2, largeBytes));
+  const bufferBytes = Math.max(writeBufferBytes, stateBufferBytes);
   // Usually, LevelDB merges at most 4 files of the size of its buffer with 10 MiB of older data.
   // A file has at least one whole turn, which can be larger than a small buffer.
-  const fileBytes = Math.max(writeBufferBytes, 3 * MiB);
+  const fileBytes = Math.max(bufferBytes, 3 * MiB);
   const reserveBytes = Math.min(4 * fileBytes + 12 * MiB, Math.floor((3 / 8) * sizeBytes));
   // After many fast writes, LevelDB merges up to 12 such files, and deletes them only after the
   // merge.
   const compactionBytes = Math.min(12 * writeBufferBytes + 12 * MiB, (3 / 8) * sizeBytes);
   return {
     writeBufferBytes,
+    stateBufferBytes,
     reserveBytes,
     logRetainedBytes: Math.floor(sizeBytes / 64),
-    fullBytes: Math.max(4 * MiB, 2 * writeBufferBytes),
-    lowBytes: Math.max(compactionBytes, Math.min(1024 * MiB, Math.floor(sizeBytes / 100))),
+    fullBytes: Math.max(4 * MiB, 2 * bufferBytes),
+    lowBytes: Math.max(compactionBytes, hundredthBytes),
   };
 }
 
@@ -74,9 +87,9 @@ export class DiskSpace {
   }
 
   /** Measures the disk of an existing directory. If the disk is full, deletes the reserve. */
-  static async open(path: string): Promise<DiskSpace> {
+  static async open(path: string, stateBufferBytesMax = 0): Promise<DiskSpace> {
     const { sizeBytes } = await measureSpace(path);
-    const space = new DiskSpace(path, spaceLimits(sizeBytes));
+    const space = new DiskSpace(path, spaceLimits(sizeBytes, stateBufferBytesMax));
     const reserve = await stat(space.#reserve).catch(() => null);
     space.#reservedBytes = reserve?.size ?? 0;
     await space.measure();

@@ -139,8 +139,8 @@ export type DatabaseSizes = Omit<LevelDatabaseOptions, "createIfMissing" | "veri
 };
 
 /**
- * Divides the memory between both databases. They get equal buffers, because the same data passes
- * through both. The log is read rarely and in order, so it needs hardly any cache.
+ * Divides the memory between both databases. The log is written and read in order, so it gains
+ * nothing from a large buffer, and needs hardly any cache.
  */
 export function databaseSizes(
   options: DataDirectoryOptions,
@@ -150,8 +150,10 @@ export function databaseSizes(
   const writeBufferBytes = Math.floor(
     (options.writeBufferBytes ?? space.limits.writeBufferBytes) / 2,
   );
+  const stateBytes =
+    options.writeBufferBytes === undefined ? space.limits.stateBufferBytes : writeBufferBytes;
   return {
-    state: { writeBufferBytes, cacheBytes, openFilesMax },
+    state: { writeBufferBytes: stateBytes, cacheBytes, openFilesMax },
     log: { writeBufferBytes, cacheBytes: 256 * 1024, openFilesMax: 74 },
   };
 }

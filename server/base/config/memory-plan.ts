@@ -17,14 +17,16 @@ export interface MemoryPlan {
   readonly deadlineBytesMax: number;
   /** Size of the cache of rows that were recently read or written. */
   readonly rowCacheBytes: number;
+  /** Maximum size of a write buffer of the state. LevelDB has two while it flushes one. */
+  readonly stateBufferBytesMax: number;
   /** Size of LevelDB's cache for uncompressed blocks of the state. */
   readonly blockCacheBytes: number;
   /**
    * Number of open tables of the state. Each holds 2 MiB, and needs about 20 KiB for its index and
-   * its filter. Reading from a closed table takes ten times as long.
+   * its filter. Listing keys of a closed table takes ten times as long.
    */
   readonly openTablesMax: number;
-  /** Maximum size of the verifier's copies of the indexes and filters of these tables. */
+  /** Maximum size of the verifier's copies of the indexes and filters of all tables. */
   readonly verifierBytes: number;
   /**
    * Size of the recent changes that all shards together keep for watches. Without watches, they
@@ -68,6 +70,7 @@ export function planMemory(budgetBytes: number): MemoryPlan {
     watchReserveBytes: part(8 * MiB),
     deadlineBytesMax: part(128 * MiB),
     rowCacheBytes: part(32 * MiB),
+    stateBufferBytesMax: part(32 * MiB),
     blockCacheBytes: part(8 * MiB),
     openTablesMax: part(3000),
     verifierBytes: part(144 * MiB),

@@ -76,6 +76,7 @@ export async function openParts(
     nodeId: config.nodeId,
     clusterId: null,
     peers: config.initialCluster.keys(),
+    stateBufferBytesMax: config.stateBufferBytesMax,
     cacheBytes: config.blockCacheBytes,
     openFilesMax: Math.min(config.openTablesMax, planFiles().tablesMax),
     verifierBytes: config.verifierBytes,
