@@ -116,7 +116,10 @@ export async function withNamespace<T>(
 }
 
 /** Creates the namespace. It has the quota and the history of `EtcdCluster`. */
-async function createNamespace({ urls: [url] }: Store, keepsHistory: boolean): Promise<void> {
+export async function createNamespace(
+  { urls: [url] }: Store,
+  keepsHistory: boolean,
+): Promise<void> {
   for (let attempt = 1; ; attempt += 1) {
     const response = await fetch(`${url}/v1/namespaces/default`, {
       method: "PUT",

@@ -106,6 +106,10 @@ export const suites: Readonly<Record<string, Suite>> = {
     about: "load, latencies, costs and a restart with up to millions of keys, beside etcd",
     program: "growth.ts",
   },
+  procedures: {
+    about: "backup, restore, refill and resharding of many keys [--keys N --nodes N --namespace]",
+    program: "procedures.ts",
+  },
   disk: { about: "disk space for each key", program: "disk.ts" },
   start: {
     about: "start, memory and first writes [--release DIR --rounds N --only clone,package,etcd]",

@@ -16,6 +16,7 @@ export interface KeySet {
 export interface Latencies {
   readonly p50Ms: number;
   readonly p99Ms: number;
+  readonly maxMs: number;
 }
 
 /** The result of a mix of reads and puts. */
@@ -135,5 +136,5 @@ export async function runMix(
 
 function latenciesOf(timesMs: Float64Array): Latencies {
   const sorted = [...timesMs.sort()];
-  return { p50Ms: quantile(sorted, 0.5), p99Ms: quantile(sorted, 0.99) };
+  return { p50Ms: quantile(sorted, 0.5), p99Ms: quantile(sorted, 0.99), maxMs: sorted.at(-1) ?? 0 };
 }

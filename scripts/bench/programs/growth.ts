@@ -5,6 +5,7 @@ import { join, resolve } from "node:path";
 import { parseArgs } from "node:util";
 import { versionOf } from "../../lib/ecosystem.ts";
 import { runProgram } from "../../lib/program.ts";
+import { numberOf } from "../growth/numbers.ts";
 import { lineOf, reportOf } from "../growth/report.ts";
 import { type Entrant, type Figures, type Plan, runTrial } from "../growth/trial.ts";
 import { publish } from "../table.ts";
@@ -26,13 +27,6 @@ const options = {
 } as const;
 
 type Values = ReturnType<typeof parseArgs<{ options: typeof options }>>["values"];
-
-function numberOf(name: string, text: string, min = 1, max = 2 ** 32): number {
-  if (!/^\d+$/.test(text) || Number(text) < min || Number(text) > max) {
-    throw new Error(`--${name} takes whole numbers from ${min} to ${max}, not "${text}"`);
-  }
-  return Number(text);
-}
 
 function planOf(values: Values, directory: string): Plan {
   const budget = values["budget-mib"];
