@@ -48,6 +48,35 @@ for (const [crowd, commandOf] of Object.entries(withDeadline)) {
     }
     assert.equal(count, 1000);
   });
+
+  test(`each kind gets its share while a backlog of the kind ${crowd} grows`, async () => {
+    const harness = await ShardHarness.create();
+    harness.clusterLevel = newestFeatureLevel;
+    harness.lead(1000);
+    const add = (kind: string, name: string, count: number) => {
+      const commandOfKind = withDeadline[kind] ?? assert.fail();
+      const names = Array.from({ length: count }, (_, at) => `${kind}/${name}/${at}`);
+      harness.apply(names.map((each) => plain(commandOfKind(each, 100))));
+      return kind;
+    };
+    const due = (limit: number, scope: "prompt" | "all") => {
+      harness.nowMs += 100;
+      const kinds = kindsOf(harness.machine.dueCommands(limit, Term(1), scope));
+      assert.ok(kinds.length <= limit);
+      return Object.keys(withDeadline).map((kind) => kinds.filter((it) => it === kind).length);
+    };
+    const others = Object.keys(withDeadline).filter((kind) => kind !== crowd);
+    add(crowd, "first", 1000);
+    due(256, "prompt");
+    add(crowd, "second", 1000);
+    others.forEach((kind) => add(kind, "lone", 1));
+    assert.deepEqual(
+      due(256, "prompt").toSorted((a, b) => a - b),
+      [1, 1, 1, 253],
+    );
+    others.forEach((kind) => add(kind, "many", 200));
+    assert.deepEqual(due(128, "all"), [32, 32, 32, 32]);
+  });
 }
 
 test("the keys of a TTL group count toward the size of a piece", async () => {

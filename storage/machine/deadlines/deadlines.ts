@@ -123,7 +123,8 @@ interface Round {
   readonly costs: DeadlineCosts;
   /** Returns how many more commands the round may take. */
   readonly commandsLeft: () => number;
-  readonly left: { wakes: number; bytes: number; writes: number };
+  /** What is left of the share of the kind that has its turn. */
+  readonly left: { commands: number; wakes: number; bytes: number; writes: number };
   readonly expirations: Uint8Array[];
   readonly plain: Checkpoint[];
   /** The records that begin to follow the expiry clock. Null if the clock takes no command now. */
@@ -153,7 +154,6 @@ export class Deadlines {
   readonly #keys = new Map<string, Deadline>();
   /** The deadlines of delays, locks and TTL groups. */
   readonly #others = new Map<string, Deadline>();
-  /** The heaps, in the order in which their deadlines expire if many are due. */
   readonly #heaps = {
     lock: new KindHeaps(64),
     delay: new KindHeaps(16),
@@ -308,21 +308,13 @@ export class Deadlines {
       wallOffsetMs: this.#wallOffsetMs(nowMs),
       costs,
       commandsLeft: () => limit - commands.length - Number(plain.length > 0) - Number(advances()),
-      left: { wakes: wakesMax, bytes: dueBytesMax, writes: Math.max(limit, dueWritesMax) },
+      left: { commands: 0, wakes: 0, bytes: 0, writes: 0 },
       expirations: [],
       plain: [],
       onClock: mayAdvance ? [] : null,
     };
-    const { expirations: commands, plain, onClock, left } = round;
-    for (const heaps of this.#inOrder) {
-      if (scope === "all") {
-        this.#wake(heaps, round);
-      } else if (!heaps.hasBacklog || heaps.added > 0) {
-        left.writes = heaps.hasBacklog ? heaps.added : heaps.promptWrites;
-        this.#wake(heaps, round);
-        heaps.added = heaps.hasBacklog ? Math.min(heaps.added, Math.max(0, left.writes)) : 0;
-      }
-    }
+    const { expirations: commands, plain, onClock } = round;
+    this.#divide(round, Math.max(limit, dueWritesMax));
     if (plain.length > 0) {
       commands.push(encodeOwnCommand({ type: "ttl_checkpoint", remaining: plain }));
     }
@@ -334,7 +326,36 @@ export class Deadlines {
     return commands;
   }
 
-  /** Adds the commands for the deadlines of some kinds to a round, until it is full. */
+  /**
+   * Gives each kind that waits an equal share of a round. The kinds with a backlog come last, so
+   * they also get the commands that the others have not needed.
+   */
+  #divide(round: Round, pieceWrites: number): void {
+    const { scope, nowMs, wallOffsetMs, left } = round;
+    const waiting: KindHeaps[] = [];
+    for (const heaps of this.#inOrder) {
+      if (this.#firstAwake(heaps, nowMs, wallOffsetMs) === undefined) {
+        heaps.hasBacklog = false;
+        heaps.added = 0;
+      } else if (scope === "all" || !heaps.hasBacklog || heaps.added > 0) {
+        waiting.push(heaps);
+      }
+    }
+    waiting.sort((a, b) => Number(a.hasBacklog) - Number(b.hasBacklog));
+    for (const [at, heaps] of waiting.entries()) {
+      const tickWrites = heaps.hasBacklog ? heaps.added : heaps.promptWrites;
+      left.commands = Math.ceil(round.commandsLeft() / (waiting.length - at));
+      left.wakes = wakesMax / waiting.length;
+      left.bytes = dueBytesMax / waiting.length;
+      left.writes = scope === "all" ? pieceWrites / waiting.length : tickWrites;
+      this.#wake(heaps, round);
+      if (scope === "prompt") {
+        heaps.added = heaps.hasBacklog ? Math.min(heaps.added, Math.max(0, left.writes)) : 0;
+      }
+    }
+  }
+
+  /** Adds the commands for the deadlines of some kinds to a round, until their share is used. */
   #wake(heaps: KindHeaps, round: Round): void {
     const { nowMs, wallOffsetMs, costs, left } = round;
     const hadBacklog = heaps.hasBacklog;
@@ -347,7 +368,7 @@ export class Deadlines {
       const heap = this.#heapOf(first);
       const offsetMs = heap === heaps.onWall ? wallOffsetMs : this.#offsetOf(first);
       const isCheckpoint = nowMs + offsetMs < first.atMs;
-      const isFull = Math.min(left.bytes, left.writes, round.commandsLeft()) <= 0;
+      const isFull = Math.min(left.commands, left.bytes, left.writes, round.commandsLeft()) <= 0;
       const maySkip = round.scope === "all" ? isFull : hadBacklog;
       if (maySkip && isCheckpoint && nowMs >= first.wakeMs + overdueMs) {
         heap.move(first, this.#wakeMs(first));
@@ -374,6 +395,7 @@ export class Deadlines {
       expirations.push(
         encodeOwnCommand({ type: "expire", ...of, deadlineRevision: deadline.revision }),
       );
+      left.commands -= 1;
       left.bytes -= bytes;
       left.writes -= of.kind === "group" ? 1 + Math.floor(bytes / deletionBytes) : 1;
     }
