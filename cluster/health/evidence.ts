@@ -127,6 +127,8 @@ export interface NodeFacts {
   readonly wrongReplicas?: readonly { readonly shard: number; readonly difference: string }[];
   /** Its replicas that have halted. Earlier releases omit it. */
   readonly haltedReplicas?: readonly HaltedReplica[];
+  /** The shards whose periodic work throws on it. Earlier releases omit it. */
+  readonly dueFailures?: readonly FailingShard[];
   /** Lines that its audit log has lost since its start. Release 0.3.0 does not count them. */
   readonly lostAuditLines?: number;
   /** Duration of a sync while its disk is slow, and otherwise 0. Earlier releases omit it. */
@@ -152,6 +154,13 @@ export interface HaltedReplica extends Halt {
   readonly shard: number;
   /** Whether it leads, and no other voter can go on instead. */
   readonly haltsShard: boolean;
+}
+
+/** A shard whose leader meets an exception when it looks for due expirations. */
+export interface FailingShard {
+  readonly shard: number;
+  /** Class of the exception. */
+  readonly error: string;
 }
 
 /** A native key that the grant of a role for a namespace opens, too. */

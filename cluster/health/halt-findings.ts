@@ -5,7 +5,7 @@ import { contentOf } from "./format.ts";
 import type { FindingRule } from "./rule.ts";
 import type { Situation } from "./situation.ts";
 
-/** The findings about log entries that throw an exception. */
+/** The findings about exceptions in log entries, and in the periodic work of a shard. */
 export const haltRules = {
   shard_halted: {
     level: "outage",
@@ -36,6 +36,18 @@ export const haltRules = {
           `The replica of shard ${halt.shard} on ${halt.nodeId} has halted at ${haltText(halt)}.`,
           `This is a bug in Flotilla. A replica that has applied the entry replaces this one by itself. \`flotilla status --wait healthy\` waits for that.`,
         ]),
+  },
+  periodic_work_failing: {
+    level: "problem",
+    meaning: "The leader of a shard meets an exception when it looks for due expirations",
+    alert: "FlotillaPeriodicWorkFailing",
+    find: ({ facts }) =>
+      [...facts].flatMap(([nodeId, { dueFailures = [] }]) =>
+        dueFailures.map(({ shard, error }): FindingText => [
+          `The periodic work of shard ${shard} throws a ${error} on ${nodeId}, so some keys, locks or delays may not end.`,
+          `This is a bug in Flotilla. Reads and writes go on. Report it with the \`stack\` in the log of ${nodeId}, and install a release without it.`,
+        ]),
+      ),
   },
 } as const satisfies Readonly<Record<string, FindingRule>>;
 

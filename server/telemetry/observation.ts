@@ -8,7 +8,7 @@ import type { MultiRaft } from "../../cluster/multiraft/multi-raft.ts";
 import type { Replica } from "../../cluster/multiraft/replica/replica.ts";
 import { firstFeatureLevel } from "../../cluster/feature-level.ts";
 import type { Halt } from "../../cluster/halt.ts";
-import type { HaltedReplica } from "../../cluster/health/evidence.ts";
+import type { FailingShard, HaltedReplica } from "../../cluster/health/evidence.ts";
 import type { PeerStatus, Transport } from "../../cluster/multiraft/interfaces/transport.ts";
 import { isBanned } from "../../cluster/sharding/ban.ts";
 import type { Reconfiguration } from "../../cluster/sharding/reconfiguration.ts";
@@ -220,6 +220,12 @@ export class Observation {
       const { index, command, error } = halt;
       return { shard, index, command, error, haltsShard: shardHalt !== null };
     });
+  }
+
+  dueFailures(): readonly FailingShard[] {
+    return [...this.#options.multiRaft.replicas()].flatMap(({ shard, due: { failure } }) =>
+      failure === null ? [] : { shard, error: failure.error },
+    );
   }
 
   /**

@@ -22,7 +22,11 @@ export class DueCommands {
   }
 
   /** Returns the encoded commands that are due now. Expirations fill what is left of `limit`. */
-  take(limit: number, scope: DueScope): readonly Uint8Array[] {
+  take(
+    limit: number,
+    scope: DueScope,
+    onException: DeadlineCosts["onException"],
+  ): readonly Uint8Array[] {
     const { store, features, deadlines, idempotency, arcs, arcSteps, feed } = this.#tables;
     const trim = feed.needsEntry(this.#options.stamp) ? idle : null;
     const own = [idempotency.due(), arcSteps.due(), trim].filter((command) => command !== null);
@@ -34,6 +38,7 @@ export class DueCommands {
       expiration: (of) => unlessDamaged(() => expirationBytesOf(of, store)),
       checkpoint: (of) => unlessDamaged(() => checkpointBytesOf(of, store)),
       isMoving: arcs.transfer === null ? undefined : (name) => !arcs.mayChange(name),
+      onException,
     };
     return [...first, ...deadlines.due(limit - first.length, costs, scope)];
   }

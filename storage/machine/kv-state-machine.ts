@@ -242,14 +242,19 @@ export class KvStateMachine extends StoredMachine implements StateMachine {
     return this.#tables.deadlines.hasBacklog;
   }
 
-  dueCommands(limit: number, _term?: Term, scope: DueScope = "all"): readonly Uint8Array[] {
+  dueCommands(
+    limit: number,
+    _term?: Term,
+    scope: DueScope = "all",
+    onException?: (thrown: unknown) => void,
+  ): readonly Uint8Array[] {
     if (this.#restoreFailure !== null) {
       throw this.#restoreFailure;
     }
     if (this.isLoading || this.isClosed || this.#options.isTimeStopped?.() === true) {
       return this.#options.isStandby?.() === true ? this.#due.ofStandby() : [];
     }
-    return this.#due.take(limit, scope);
+    return this.#due.take(limit, scope, onException);
   }
 
   /** Returns all rows as they are now, for a backup. The caller must close the result. */

@@ -494,6 +494,11 @@ const cases: Record<string, [Scene, string, RegExp?, RegExp?]> = {
     "bad shard_halted",
     /shard 1 has halted at entry 57 \(increment\).*flotilla recover plan/s,
   ],
+  "periodic work that throws": [
+    { facts: { ...factsOf(""), dueFailures: [{ shard: 1, error: "TypeError" }] } },
+    "warning periodic_work_failing",
+    /periodic work of shard 1 throws a TypeError on n2/,
+  ],
   "two releases": [
     { facts: factsOf('flotilla_build_info{version="9",commit="c",node_version="v"} 1') },
     "healthy upgrade_unfinished",

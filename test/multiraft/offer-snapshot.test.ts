@@ -70,6 +70,7 @@ function follower(): { replica: Replica; installed: SnapshotWriter[] } {
     retainedBytes: () => 1000,
     onComparable: () => {},
     onInstalled: () => {},
+    onDueFailed: () => {},
     onHalted: () => {},
     onTooFarBehind: () => {},
     onFailed: () => {},

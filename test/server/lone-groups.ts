@@ -53,6 +53,7 @@ export class LoneGroups {
   load: LeaderLoad | null = null;
   readonly sent: { readonly to: NodeId; readonly frame: Frame }[] = [];
   readonly fatal: Error[] = [];
+  readonly dueFailures: unknown[] = [];
   readonly handOvers: HandOverReason[] = [];
   readonly snapshots: { readonly operation: string; readonly bytes: number | null }[] = [];
   #turns: (() => void)[] = [];
@@ -67,6 +68,7 @@ export class LoneGroups {
       hub: this.hub,
       events: {
         onFatal: (error) => this.fatal.push(error),
+        onDueFailed: (_shard, failure) => this.dueFailures.push(failure),
         onLeaderChange: () => {},
         onPeerLeads: () => {},
         onPeerSilent: () => {},

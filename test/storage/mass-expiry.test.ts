@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { test } from "node:test";
+import { test, type TestContext } from "node:test";
 import { newestFeatureLevel } from "../../cluster/feature-level.ts";
 import { ShardId, Term } from "../../cluster/types.ts";
 import {
@@ -8,6 +8,8 @@ import {
 } from "../../storage/commands/command-codec.ts";
 import type { Command } from "../../storage/commands/commands.ts";
 import { newJob } from "../../storage/commands/job-state.ts";
+import { StoreFailure } from "../../storage/disk/failure.ts";
+import type { StateStore } from "../../storage/state/state-store.ts";
 import { LoneGroups, n1, n2, votersOf } from "../server/lone-groups.ts";
 import { bytes, make, plain, ShardHarness } from "../support/shard-harness.ts";
 import { NamespaceHarness } from "./namespace/harness.ts";
@@ -168,4 +170,63 @@ test("a leader has one piece of a backlog under way, and the next follows it", a
   await lone.answer([n2], 1);
   assert.equal(proposed, 2000);
   assert.equal(machine.get(bytes("many/1999")), null);
+});
+
+/** Returns a leader whose keys `bad` and `good` are due. Looking at the first throws `error`. */
+async function withBadDeadline(context: TestContext, error: Error) {
+  const shard = ShardId(1);
+  const lone = await LoneGroups.open(shard, votersOf(n1, n2));
+  await lone.lead(shard);
+  const put = (key: string, ttlMs: number) => {
+    const command = encodeCommandEnvelope(plain(make.put(key, "v", { ttlMs })));
+    lone.groups.multiRaft.propose(shard, command, () => {});
+    return lone.answer([n2], 2);
+  };
+  await put("bad", 800);
+  await put("good", 900);
+  const machine = lone.groups.machine(shard) ?? assert.fail();
+  const state = Reflect.get(machine, "state") as StateStore;
+  const lengthOf = state.lengthOf.bind(state);
+  const bug = context.mock.method(state, "lengthOf", (...given: Parameters<typeof lengthOf>) => {
+    if (Buffer.from(given[1]).toString() === "bad") {
+      throw error;
+    }
+    return lengthOf(...given);
+  });
+  const pass = async (seconds: number) => {
+    for (let left = seconds; left > 0; left--) {
+      lone.nowMs += 1000;
+      await lone.answer([n2], 1);
+    }
+  };
+  const { due } = lone.groups.multiRaft.replica(shard) ?? assert.fail();
+  const has = (key: string) => machine.get(bytes(key)) !== null;
+  return { lone, machine, due, bug, put, pass, has };
+}
+
+test("an exception about one deadline is reported, and holds up no other", async (context) => {
+  const error = new TypeError("cannot read a secret");
+  const { lone, due, bug, pass, has } = await withBadDeadline(context, error);
+  await pass(20);
+  assert.deepEqual([has("bad"), has("good"), lone.fatal], [true, false, []]);
+  assert.equal(due.failure?.error, "TypeError");
+  assert.deepEqual(lone.dueFailures, [due.failure]);
+  assert.doesNotMatch(due.failure.stack, /secret/);
+  bug.mock.restore();
+  await pass(20);
+  assert.deepEqual([has("bad"), due.failure], [false, null]);
+});
+
+test("a shard whose periodic work throws still takes writes", async (context) => {
+  const { lone, machine, due, put, pass, has } = await withBadDeadline(context, new Error());
+  machine.dueCommands = () => assert.fail();
+  await pass(1);
+  await put("later", 900);
+  assert.deepEqual([has("later"), due.failure?.error, lone.fatal], [true, "AssertionError", []]);
+});
+
+test("a failure of the store in periodic work is not caught", async (context) => {
+  const error = new StoreFailure("io_error", "the disk has failed");
+  const { pass } = await withBadDeadline(context, error);
+  await assert.rejects(pass(1), error);
 });

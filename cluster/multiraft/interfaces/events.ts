@@ -26,6 +26,8 @@ export interface MultiRaftEvents {
   onContradicted?: (shard: ShardId, leader: NodeId) => void;
   /** Called when an entry has thrown, and the replica on this node has halted. */
   onHalted?: (shard: ShardId, halt: Halt & { readonly stack: string }) => void;
+  /** Called when the search for due commands has begun to throw on this node. */
+  onDueFailed?: (shard: ShardId, failure: DueFailure) => void;
   /** Called after a group was handled. Its indexes may have changed. */
   onProgress?: (shard: ShardId) => void;
   /** Called when a batch was written. */
@@ -101,4 +103,12 @@ export interface StateDifference {
   readonly digests: ReadonlyMap<NodeId, string>;
   /** Members that differ from the majority. Empty unless `type` is `odd`. */
   readonly odd: readonly NodeId[];
+}
+
+/** An exception in the periodic work of a shard. It has no message, which may quote data. */
+export interface DueFailure {
+  /** Its class, such as `TypeError`. */
+  readonly error: string;
+  /** The calls that have led to it, one in each line. */
+  readonly stack: string;
 }

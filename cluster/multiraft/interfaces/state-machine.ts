@@ -63,9 +63,15 @@ export interface StateMachine<
   readonly unstagedBytes: number;
   /**
    * Returns at most `limit` commands that are due, such as expirations and checkpoints. The leader
-   * of `term` calls this at each tick, and proposes them.
+   * of `term` calls this at each tick, and proposes them. It changes no state. An exception that
+   * concerns only one record may go to `onException`, so that the other records are not held up.
    */
-  dueCommands(limit: number, term: Term, scope?: DueScope): readonly Uint8Array[];
+  dueCommands(
+    limit: number,
+    term: Term,
+    scope?: DueScope,
+    onException?: (thrown: unknown) => void,
+  ): readonly Uint8Array[];
   /** Whether `dueCommands` has left commands that it returns only with the scope `all`. */
   readonly hasBacklog?: boolean;
   /** Returns a consistent view of the durable state. The caller must close it. */

@@ -124,6 +124,7 @@ export class HostedReplicas {
         options.events.onHalted?.(halted.shard, halt);
         this.#host.halted(halted);
       },
+      onDueFailed: (failure) => options.events.onDueFailed?.(shard, failure),
       onTooFarBehind: (halted) => this.#host.halted(halted),
       onFailed: (error) => this.#host.turn.fail(error),
       onInstalled: () => options.events.onSnapshot(shard, "install", null, null),

@@ -21,13 +21,13 @@ export class HaltedEntry implements Halt {
 
   /** Describes the exception that `machine` has just thrown for `entry`. */
   constructor(entry: Entry, thrown: unknown, machine: StateMachine, terms: TermHistory) {
-    const { name, message, stack = "" } = asError(thrown);
+    const error = asError(thrown);
+    const { name, message } = error;
     const failed = machine.failedCommand?.() ?? null;
-    const calls = stack.replace(message, "").split("\n");
     this.index = entry.index;
     this.command = failed?.kind ?? "no command";
     this.error = `${name}: ${withoutData(message, [entry.payload, ...rowsOf(failed)])}`;
-    this.stack = calls.filter((line) => /^\s+at /.test(line)).join("\n");
+    this.stack = callsOf(error);
     this.transaction = failed?.transaction ?? null;
     this.#id = { index: entry.index, term: entry.term };
     this.#terms = terms;
@@ -63,6 +63,12 @@ const hidden = "…";
 /** Returns whether an exception of a state machine comes from the disk, and not from a bug. */
 export function isStoreFailure(error: unknown): boolean {
   return error instanceof Error && (error.name === "StoreFailure" || isStoreFailure(error.cause));
+}
+
+/** Returns the stack of an error without its message, which may quote a key or a value. */
+export function callsOf({ message, stack = "" }: Error): string {
+  const lines = stack.replace(message, "").split("\n");
+  return lines.filter((line) => /^\s+at /.test(line)).join("\n");
 }
 
 function rowsOf(failed: FailedCommand | null): readonly Uint8Array[] {

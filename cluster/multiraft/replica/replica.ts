@@ -12,11 +12,13 @@ import {
   type Term,
   LogIndex,
 } from "../../types.ts";
+import type { DueFailure } from "../interfaces/events.ts";
 import type { MultiRaftLimits, MultiRaftOptions } from "../interfaces/options.ts";
 import type { AppliedResult, SnapshotWriter, StateMachine } from "../interfaces/state-machine.ts";
 import type { LogPart, RecoveredShard, TurnBatch } from "../interfaces/store.ts";
 import { TermHistory, type TermStart } from "../interfaces/term-history.ts";
 import { isConfinedDamage } from "./confined-damage.ts";
+import { DueWork } from "./due-work.ts";
 import { HaltedEntry, isStoreFailure } from "./halted-entry.ts";
 import { type ProposalDone, type ProposalLogged, Proposals } from "./proposals.ts";
 import { type ReadDone, Reads } from "./reads.ts";
@@ -54,6 +56,8 @@ export interface ReplicaOptions extends Pick<
   readonly onInstalled: () => void;
   /** Called when an entry has thrown, and the replica has halted. */
   readonly onHalted: (replica: Replica, halt: HaltedEntry) => void;
+  /** See `MultiRaftEvents.onDueFailed`. */
+  readonly onDueFailed: (failure: DueFailure) => void;
   /** Called when a halted replica has become `isTooFarBehind`. */
   readonly onTooFarBehind: (replica: Replica) => void;
   /**
@@ -87,6 +91,7 @@ export class Replica {
   machine: StateMachine;
   readonly proposals: Proposals;
   readonly reads: Reads;
+  readonly due: DueWork;
   readonly comparison: StateComparison;
   readonly wrongMembers = new WrongMembers();
   readonly retention: LogRetention;
@@ -155,6 +160,7 @@ export class Replica {
     this.proposals = new Proposals(options.limits);
     const start = Math.floor(options.raft.random() * contextStarts);
     this.reads = new Reads(options.limits.queuedReadsMax, start * contextsPerStart);
+    this.due = new DueWork(options.onDueFailed);
     this.comparison = new StateComparison(options.raft.id);
     this.retention = new LogRetention({
       retainedBytes: options.retainedBytes,
@@ -273,7 +279,8 @@ export class Replica {
     }
     this.#queueCommitted(ready);
     if (this.machine.isBusy === true && this.raft.isLeader) {
-      this.machine.dueCommands(1, this.raft.term).forEach((command) => this.proposeDue(command));
+      const request = { limit: 1, term: this.raft.term, scope: "all", nowMs } as const;
+      this.due.take(this.machine, request).forEach((command) => this.proposeDue(command));
     }
     this.reads.answered(ready.reads, nowMs);
     this.reads.applied(this.machine.appliedIndex);

@@ -1,6 +1,5 @@
 import type { DueScope } from "../interfaces/state-machine.ts";
 import type { GroupsHost } from "../peers/groups-host.ts";
-import { unlessDamaged } from "../replica/confined-damage.ts";
 import type { ProposalDone } from "../replica/proposals.ts";
 import type { Replica } from "../replica/replica.ts";
 
@@ -29,6 +28,9 @@ export class DueProposer {
 
   /** Must be called for each replica at each tick. */
   tick(replica: Replica): void {
+    if (replica.due.failure !== null) {
+      replica.due.tick(this.#host.options.clock());
+    }
     if (this.#mayPropose(replica)) {
       this.#propose(replica, "prompt");
       this.#planPiece(replica);
@@ -75,8 +77,9 @@ export class DueProposer {
   /** Returns whether `done` will get the outcome of the last command. */
   #propose(replica: Replica, scope: DueScope, done?: ProposalDone): boolean {
     const { machine, raft } = replica;
-    const due =
-      unlessDamaged(() => machine.dueCommands(dueCommandsMax[scope], raft.term, scope)) ?? [];
+    const limit = dueCommandsMax[scope];
+    const nowMs = this.#host.options.clock();
+    const due = replica.due.take(machine, { limit, term: raft.term, scope, nowMs });
     for (const [at, command] of due.entries()) {
       // If a command is refused, `dueCommands` returns it again later.
       if (!replica.proposeDue(command, at === due.length - 1 ? done : undefined)) {

@@ -385,6 +385,15 @@ groups:
           summary: "Shards have fewer replicas than they should"
           description: "`flotilla status` names the shards and the next step."
           runbook: '{{ or $externalLabels.flotilla_url "http://localhost:8080" }}/docs/troubleshooting.md#flotillareplicasmissing'
+      - alert: FlotillaPeriodicWorkFailing
+        expr: max by (job, namespace, cluster) (flotilla_health_findings{code="periodic_work_failing"}) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A bug keeps some keys, locks or delays from ending"
+          description: "`flotilla status` names the shard and the node whose log has the exception."
+          runbook: '{{ or $externalLabels.flotilla_url "http://localhost:8080" }}/docs/troubleshooting.md#flotillaperiodicworkfailing'
       - alert: FlotillaProcessMissing
         expr: max by (job, namespace, cluster) (flotilla_health_findings{code="process_missing"}) > 0
         for: 5m

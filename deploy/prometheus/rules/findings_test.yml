@@ -55,6 +55,21 @@ tests:
               summary: "A bug has halted the replica of shard 3 on n1"
               description: 'Entry 1234567 (increment) throws "TypeError: a bug". If all voters have halted, the shard refuses requests.'
               runbook: http://localhost:8080/docs/troubleshooting.md#flotillareplicahalted
+  - name: periodic_work_failing fires after 1m
+    interval: 1m
+    input_series:
+      - series: flotilla_health_findings{job="flotilla",instance="n1",code="periodic_work_failing"}
+        values: 0 1x70
+    alert_rule_test:
+      - { eval_time: 1m, alertname: FlotillaPeriodicWorkFailing }
+      - eval_time: 4m
+        alertname: FlotillaPeriodicWorkFailing
+        exp_alerts:
+          - exp_labels: { job: flotilla, severity: warning }
+            exp_annotations:
+              summary: "A bug keeps some keys, locks or delays from ending"
+              description: "`flotilla status` names the shard and the node whose log has the exception."
+              runbook: http://localhost:8080/docs/troubleshooting.md#flotillaperiodicworkfailing
   - name: process_missing fires after 5m
     interval: 1m
     input_series:

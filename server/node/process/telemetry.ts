@@ -139,6 +139,7 @@ function examinerOf(
       splitFrom: member.split.otherSide,
       wrongReplicas: cluster.rowScrub.wrongReplicas(),
       haltedReplicas: observation.haltedReplicas(),
+      dueFailures: observation.dueFailures(),
       newProcesses: newProcesses(),
       issuers: verifier?.facts() ?? [],
       limitedUsers: cluster.usage.limitedUsers(),

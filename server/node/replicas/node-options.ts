@@ -94,6 +94,7 @@ export type ClusterNodeEvents = Pick<
   readonly onOldEntries?: MultiRaftEvents["onOldEntries"];
   readonly onStatesDiffer?: MultiRaftEvents["onStatesDiffer"];
   readonly onHalted?: MultiRaftEvents["onHalted"];
+  readonly onDueFailed?: MultiRaftEvents["onDueFailed"];
   readonly onHandOver?: MultiRaftEvents["onHandOver"];
   readonly onExpired?: () => void;
   /** Called for each request of a client that is refused because the node has reached a limit. */

@@ -129,7 +129,13 @@ function reportedEvents({
   clock,
 }: ClusterNodeOptions): Pick<
   MultiRaftEvents,
-  "onHalted" | "onLeadershipPlan" | "onElectionDelay" | "onHandOver" | "onSnapshot" | "onOldEntries"
+  | "onHalted"
+  | "onDueFailed"
+  | "onLeadershipPlan"
+  | "onElectionDelay"
+  | "onHandOver"
+  | "onSnapshot"
+  | "onOldEntries"
 > {
   const failures = new LastingFailures({ log, clock });
   return {
@@ -140,6 +146,13 @@ function reportedEvents({
         `a log entry has thrown an exception, so this replica has halted: see ${haltManual}`,
       );
       events.onHalted?.(shard, halt);
+    },
+    onDueFailed: (shard, failure) => {
+      log.error(
+        { shard, problem: failure.error, stack: failure.stack },
+        "the periodic work of a shard has thrown an exception, so some records may not expire",
+      );
+      events.onDueFailed?.(shard, failure);
     },
     onLeadershipPlan: (plan) => {
       const detail = describePlan(plan);

@@ -46,6 +46,7 @@ interface ExaminerOptions {
     | "limitedUsers"
     | "wrongReplicas"
     | "haltedReplicas"
+    | "dueFailures"
   >;
   readonly absentFounders: () => readonly string[];
   readonly backups: () => BackupStatus;
@@ -168,6 +169,7 @@ const hasReportShape = object({
     haltedReplicas: nullish(
       list(object({ shard: number, index: number, command: string, error: string })),
     ),
+    dueFailures: nullish(list(object({ shard: number, error: string }))),
     lostAuditLines: nullish(number),
     slowSyncMs: nullish(number),
     limitedUsers: nullish(list(string)),

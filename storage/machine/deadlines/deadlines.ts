@@ -137,6 +137,8 @@ export interface DeadlineCosts {
   readonly checkpoint: (of: DeadlineId) => number | null;
   /** Returns whether a record is moving between shards, so that no command can change it now. */
   readonly isMoving?: ((name: Uint8Array) => boolean) | undefined;
+  /** Gets an exception about one record, which is tried again later. Without it, `due` throws. */
+  readonly onException?: ((thrown: unknown) => void) | undefined;
 }
 
 /**
@@ -374,16 +376,34 @@ export class Deadlines {
         heap.move(first, this.#wakeMs(first));
       } else if (isFull) {
         return;
-      } else if (costs.isMoving?.(Buffer.from(first.name, "latin1")) === true) {
-        heap.move(first, Math.ceil(nowMs + movingWaitMs) + offsetMs);
-      } else if (isCheckpoint) {
-        this.#collect(first, round, round.commandsLeft() > 1);
-      } else if (nowMs < this.#graceEndMs && first.kind !== "delay") {
-        heap.move(first, Math.ceil(this.#graceEndMs) + offsetMs);
       } else {
-        this.#expire(first, round);
-        heap.move(first, Math.ceil(nowMs + this.#options.reofferMs) + offsetMs);
+        try {
+          this.#handle(first, round, offsetMs);
+        } catch (thrown) {
+          heap.move(first, Math.ceil(nowMs + this.#options.reofferMs) + offsetMs);
+          left.writes -= 1;
+          if (costs.onException === undefined) {
+            throw thrown;
+          }
+          costs.onException(thrown);
+        }
       }
+    }
+  }
+
+  /** Adds the command for a deadline to a round that is not full, and plans its next action. */
+  #handle(deadline: Deadline, round: Round, offsetMs: number): void {
+    const { nowMs, costs } = round;
+    const heap = this.#heapOf(deadline);
+    if (costs.isMoving?.(Buffer.from(deadline.name, "latin1")) === true) {
+      heap.move(deadline, Math.ceil(nowMs + movingWaitMs) + offsetMs);
+    } else if (nowMs + offsetMs < deadline.atMs) {
+      this.#collect(deadline, round, round.commandsLeft() > 1);
+    } else if (nowMs < this.#graceEndMs && deadline.kind !== "delay") {
+      heap.move(deadline, Math.ceil(this.#graceEndMs) + offsetMs);
+    } else {
+      this.#expire(deadline, round);
+      heap.move(deadline, Math.ceil(nowMs + this.#options.reofferMs) + offsetMs);
     }
   }
 

@@ -2,7 +2,7 @@ import { type FeatureLevel, firstFeatureLevel } from "../../../cluster/feature-l
 import type { SpaceState } from "../../../cluster/multiraft/interfaces/options.ts";
 import { haltText } from "../../../cluster/halt.ts";
 import type { Halt } from "../../../cluster/halt.ts";
-import type { StateDifference } from "../../../cluster/multiraft/interfaces/events.ts";
+import type { DueFailure, StateDifference } from "../../../cluster/multiraft/interfaces/events.ts";
 import type { Hello, TransportHandlers } from "../../../cluster/multiraft/interfaces/transport.ts";
 import type { NodeId, ShardId } from "../../../cluster/types.ts";
 import { AuditLog } from "../../../server/base/access/audit-log.ts";
@@ -230,6 +230,7 @@ export class Machine {
         onWrite: () => {},
         onTick: () => {},
         onHalted: (shard, halt) => this.#halted(shard, halt),
+        onDueFailed: (shard, failure) => this.#dueFailed(shard, failure),
         onWrongRows: (shard) => this.#foundWrongRows(shard),
         onStatesDiffer: (shard, finding) => events.onStatesDiffer(this.id, shard, finding),
         onSnapshot: (shard, operation, error) => {
@@ -288,6 +289,11 @@ export class Machine {
       const error = new Error(`shard ${shard} has halted at ${haltText(halt)}\n${halt.stack}`);
       this.#options.events.onFatal(this.id, error);
     }
+  }
+
+  #dueFailed(shard: ShardId, { error, stack }: DueFailure): void {
+    const failure = new Error(`the periodic work of shard ${shard} throws a ${error}\n${stack}`);
+    this.#options.events.onFatal(this.id, failure);
   }
 
   #foundWrongRows(shard: ShardId): void {
