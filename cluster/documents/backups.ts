@@ -119,6 +119,8 @@ export const recoveryPlanSchema = Type.Object({
           {
             entry_index: Type.Counter("Index of the log entry that throws an exception."),
             command_kind: Type.String("Kind of the command that throws it."),
+            key: Type.Optional(Type.String("Its key, lock or TTL group, if that is exactly one.")),
+            key64: Type.Optional(Type.String("In place of `key` if that is not UTF-8: base64url.")),
             exception: Type.String("Its class and message, without keys and values."),
             loses_acknowledged: Type.Boolean("Clients may have had answers for the lost entries."),
           },

@@ -28,6 +28,8 @@ export interface CallEnvelope {
 /** An encoded answer, or null if this node cannot answer. */
 type Reply = Uint8Array | null | Promise<Uint8Array | null>;
 
+type Handler = (from: NodeId, payload: Uint8Array) => Reply;
+
 /** The form of bytes that the caller encodes itself. */
 export const bytesForm: CallForm<Uint8Array> = { encode: (it) => it, decode: (it) => it };
 
@@ -42,7 +44,7 @@ export function formOf<T>(field: Field<T>): CallForm<T> {
 /** Sends and answers the calls that nodes make for themselves, not for a client. */
 export class PeerCalls {
   readonly #forwarder: Pick<Forwarder, "call">;
-  readonly #handlers = new Map<string, (from: NodeId, payload: Uint8Array) => Reply>();
+  readonly #handlers = new Map<string, readonly Handler[]>();
 
   constructor(forwarder: Pick<Forwarder, "call">) {
     this.#forwarder = forwarder;
@@ -62,12 +64,15 @@ export class PeerCalls {
     return isOk ? unlessMalformed(() => call.answer.decode(outcome.response.payload)) : null;
   }
 
-  /** Answers a kind of call from now on. If `handle` rejects, the caller gets null. */
+  /**
+   * Answers a call from now on. If `handle` rejects, the caller gets null. Calls can share a kind
+   * if none decodes the requests of another.
+   */
   serve<Request, Answer>(
     call: PeerCall<Request, Answer>,
     handle: (request: Request, from: NodeId) => Answer | Promise<Answer>,
   ): void {
-    this.#handlers.set(call.kind, (from, payload) => {
+    const handler: Handler = (from, payload) => {
       const request = unlessMalformed(() => ({ decoded: call.request.decode(payload) }));
       if (request === null) {
         return null;
@@ -76,11 +81,13 @@ export class PeerCalls {
       return answer instanceof Promise
         ? answer.then(call.answer.encode).catch(() => null)
         : call.answer.encode(answer);
-    });
+    };
+    this.#handlers.set(call.kind, [...(this.#handlers.get(call.kind) ?? []), handler]);
   }
 
   /** Returns the reply to a request, or undefined if no feature serves its kind. */
   reply(from: NodeId, { kind, payload }: ForwardRequest): Reply | undefined {
-    return this.#handlers.get(kind)?.(from, payload);
+    const handlers = this.#handlers.get(kind);
+    return handlers?.reduce<Reply>((reply, handler) => reply ?? handler(from, payload), null);
   }
 }

@@ -13,7 +13,7 @@ import { AllTables, leaderViewOf, type ShardTables, tablesOf } from "./shard-tab
 import { DueCommands } from "./due-commands.ts";
 import { ChangeHistory } from "./keys/change-history.ts";
 import { decodeCommandEnvelope } from "../commands/command-codec.ts";
-import { deadlineOf, keysOf } from "../commands/command-table.ts";
+import { deadlineOf, keysOf, targetsOfCommand } from "../commands/command-table.ts";
 import type { DeadlineKind, LeaderView } from "../commands/description.ts";
 import type { Command, CommandEnvelope, LockParty, RequestId } from "../commands/commands.ts";
 import { decodeEntryPayload } from "../commands/entry-payload.ts";
@@ -199,8 +199,10 @@ export class KvStateMachine extends StoredMachine implements StateMachine {
       return null;
     }
     const isCommit = command.type === "txn_finish" && command.commit !== null;
+    const targets = targetsOfCommand(command);
     return {
       kind: command.type,
+      key: targets.length === 1 ? targets[0] : undefined,
       transaction: isCommit ? command.id : undefined,
       rows: () => keysOf(command).flatMap((key) => this.state.get(stateTable.keys, key) ?? []),
     };

@@ -29,6 +29,10 @@ export interface LostShard {
     readonly entryIndex: string;
     /** Kind of the command that throws an exception. */
     readonly commandKind: string;
+    /** Its key, lock or TTL group, if that is exactly one. Nodes up to release 0.7.0 omit it. */
+    readonly key?: string;
+    /** In place of `key` if that is not UTF-8: base64url. */
+    readonly key64?: string;
     readonly exception: string;
     /** Whether clients may have had answers for these entries. `mayLose` says why. */
     readonly losesAcknowledged: boolean;

@@ -1,6 +1,6 @@
 import { recoveryPlanSchema, recoveryResultSchema } from "../../../cluster/documents/backups.ts";
 import { jsonOf } from "../../../cluster/documents/schema.ts";
-import { haltText } from "../../../cluster/halt.ts";
+import { haltManual, haltText } from "../../../cluster/halt.ts";
 import type { LostShard, RecoveryPlan } from "../../calls/admin/recovery.ts";
 import { hasCode } from "../../base/errors.ts";
 import { describeFailure, exitCodes } from "../base/failure.ts";
@@ -80,14 +80,18 @@ function haltLinesOf({ shard, halt }: LostShard): string[] {
   if (halt === undefined) {
     return [];
   }
-  const { entryIndex, commandKind, exception } = halt;
+  const { entryIndex, commandKind, exception, key, key64 } = halt;
   const cause = haltText({ index: Number(entryIndex), command: commandKind, error: exception });
   return [
     `Shard ${shard} has halted at ${cause}.`,
+    ...(key === undefined ? [] : [`The key of this command is ${JSON.stringify(key)}.`]),
+    ...(key64 === undefined ? [] : [`The key of this command is ${key64} in base64url.`]),
     halt.losesAcknowledged
       ? "ACKNOWLEDGED WRITES MAY BE LOST. A release without this bug would go on without a loss."
       : "No acknowledged write is lost. A release without this bug would go on without a recovery.",
-    "Stop the program that has sent this command first, or the shard halts again.",
+    commandKind === "expire"
+      ? `The cluster repeats this command, so the shard can halt again: see ${haltManual}.`
+      : "Stop the program that has sent this command first, or the shard halts again.",
     "",
   ];
 }

@@ -92,6 +92,8 @@ export interface StateMachine<
 export interface FailedCommand {
   /** Its type, such as `increment`. */
   readonly kind: string;
+  /** The key, lock or TTL group that it is about, if that is exactly one. */
+  readonly key?: Uint8Array | undefined;
   /** Reads the rows of its keys, which the report of the exception must not show. */
   readonly rows?: () => readonly Uint8Array[];
   /** The id of the decided transaction whose part it should have applied. */

@@ -15,6 +15,7 @@ export class HaltedEntry implements Halt {
   readonly transaction: string | null;
   /** Whether the replica leads, and no voter that it reaches could take over. */
   haltsShard = false;
+  readonly #key: Uint8Array | null;
   readonly #id: EntryId;
   readonly #terms: TermHistory;
   #isOvertaken = false;
@@ -29,8 +30,14 @@ export class HaltedEntry implements Halt {
     this.error = `${name}: ${withoutData(message, [entry.payload, ...rowsOf(failed)])}`;
     this.stack = callsOf(error);
     this.transaction = failed?.transaction ?? null;
+    this.#key = failed?.key ?? null;
     this.#id = { index: entry.index, term: entry.term };
     this.#terms = terms;
+  }
+
+  /** See `FailedCommand.key`. Only administrators may see it. */
+  get key(): Uint8Array | null {
+    return this.#key;
   }
 
   /** Whether another member has applied the entry. */

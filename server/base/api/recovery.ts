@@ -20,7 +20,11 @@ export interface LostShard {
   /** Whether it would open without all keys of a restore. That needs the operator's consent. */
   readonly isHalfLoaded?: boolean;
   /** Present if the survivor has halted. The recovery gives up this entry and all later ones. */
-  readonly halt?: Halt & { readonly losesAcknowledged: boolean };
+  readonly halt?: Halt & {
+    readonly losesAcknowledged: boolean;
+    /** The key, lock or TTL group of the command, if that is exactly one. */
+    readonly key?: Uint8Array;
+  };
 }
 
 /** Keys that lose more than their last writes, because survivors have missed their move. */

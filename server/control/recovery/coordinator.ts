@@ -16,6 +16,7 @@ import type {
   RecoveryResult,
   RecoveryService,
   RecoveryChoices,
+  LostShard,
 } from "../../base/api/recovery.ts";
 import { lackOfUsersText, lacksUsers } from "../../base/api/restores.ts";
 import { WriteTracker } from "../../base/api/writes.ts";
@@ -25,7 +26,12 @@ import type { Restorer } from "../restore/restorer.ts";
 import type { NodeCore } from "../../routing/node-core.ts";
 import { pause } from "../../base/runtime/timers.ts";
 import { findLostKeys } from "./lost-keys.ts";
-import { recoverCall, type SurvivorState, type RecoveryRequest } from "./messages.ts";
+import {
+  haltedKeyCall,
+  recoverCall,
+  type SurvivorState,
+  type RecoveryRequest,
+} from "./messages.ts";
 import { countOpen, locksFromBefore } from "./open-transactions.ts";
 import {
   absentNodes,
@@ -60,6 +66,7 @@ export class MajorityRecovery implements RecoveryService {
     this.#restorer = restorer;
     this.#survivor = new Survivor(core);
     core.peers.serve(recoverCall, (request) => this.#survivor.answer(request));
+    core.peers.serve(haltedKeyCall, (shard) => this.#survivor.haltedKey(shard));
   }
 
   async plan(): Promise<RecoveryPlan> {
@@ -75,11 +82,25 @@ export class MajorityRecovery implements RecoveryService {
     const lost = plan.shards.map(({ shard }) => shard);
     const isExpected = lost.join() === expected.join();
     const openTransactions = countOpen(isExpected ? census : await this.#census(map, lost));
+    const shards = await Promise.all(plan.shards.map((each) => this.#withHaltedKey(each)));
     return {
       ...plan,
-      shards: await withRestoreLosses(this.#core, plan.shards, holdersOf(census)),
+      shards: await withRestoreLosses(this.#core, shards, holdersOf(census)),
       openTransactions,
     };
+  }
+
+  async #withHaltedKey(lost: LostShard): Promise<LostShard> {
+    const { env, peers } = this.#core;
+    const { shard, survivor, halt } = lost;
+    if (survivor === null || halt === undefined) {
+      return lost;
+    }
+    const key =
+      survivor.node === env.nodeId
+        ? this.#survivor.haltedKey(shard)
+        : await peers.ask(haltedKeyCall, survivor.node, shard, { timeoutMs: answerMs });
+    return key === null ? lost : { ...lost, halt: { ...halt, key } };
   }
 
   apply(

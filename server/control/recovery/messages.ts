@@ -138,3 +138,10 @@ export const recoverCall: PeerCall<RecoveryRequest, SurvivorState> = {
   request: formOf(request),
   answer: state,
 };
+
+/** Asks for the key at which a replica has halted. Releases up to 0.7.0 refuse this version. */
+export const haltedKeyCall: PeerCall<ShardId, Uint8Array | null> = {
+  kind: "recover",
+  request: formOf(field.versioned("a request for the key of a halt", 2, shardIdField)),
+  answer: formOf(field.optional(field.bytes)),
+};

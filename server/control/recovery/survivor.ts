@@ -59,6 +59,11 @@ export class Survivor {
         );
   }
 
+  /** Returns the key of the command at which a replica has halted, or null. */
+  haltedKey(shard: ShardId): Uint8Array | null {
+    return this.#core.replicas.multiRaft.replica(shard)?.halt?.key ?? null;
+  }
+
   #answer({ recovery, shards, lost }: RecoveryRequest, missed: Missed): SurvivorState {
     const { env, meta, replicas } = this.#core;
     const { nodeId, instanceId } = env;

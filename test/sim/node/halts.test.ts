@@ -7,6 +7,7 @@ import { decodeCommandEnvelope } from "../../../storage/commands/command-codec.t
 import type { Command } from "../../../storage/commands/commands.ts";
 import { decodeEntryPayload } from "../../../storage/commands/entry-payload.ts";
 import { StoreFailure } from "../../../storage/disk/failure.ts";
+import { KeyCommands } from "../../../storage/machine/keys/key-commands.ts";
 import { put as namespacePut } from "../../storage/namespace/harness.ts";
 import { notInGate } from "../../support/limits.ts";
 import { make } from "../../support/shard-harness.ts";
@@ -365,6 +366,27 @@ test("a recovery fails if the shard halts again", async (context) => {
   await poison();
   bug.hits = (_entry, id) => id === shard;
   assert.match(String(await operator.recover("n1")), /has restarted shard 1, but it has halted/);
+});
+
+test("the plan names the key of an expiration that halts a shard again", async (context) => {
+  const { cluster, operator, second, otherKey, execute } = await start(context, 3);
+  context.mock.method(KeyCommands.prototype, "expire", () => assert.fail("a planted bug"));
+  const haltedKeys = async () => {
+    const keys: string[] = [];
+    for (const { id } of cluster.machines) {
+      const plan = (await operator.plan(id)) as RecoveryPlan;
+      keys.push(String(Buffer.from(plan.shards[0]?.halt?.key ?? [])));
+    }
+    return keys;
+  };
+  await execute("n1", make.put(second, "v", { ttlMs: 1000 }));
+  await cluster.pass(3000);
+  assert.deepEqual(await haltedKeys(), [second, second, second]);
+  await operator.put("n1", otherKey, "meanwhile");
+  await operator.recover("n1");
+  await cluster.pass(5000);
+  assert.deepEqual(await haltedKeys(), [second, second, second]);
+  assert.ok((await operator.backup("n1")).includes(`${otherKey}=meanwhile`));
 });
 
 test("the report of a halt shows neither keys nor values", async (context) => {

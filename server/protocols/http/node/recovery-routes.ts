@@ -3,6 +3,7 @@ import { jsonOf } from "../../../../cluster/documents/schema.ts";
 import { minRevisionMax } from "../../../../cluster/jumps.ts";
 import { ShardId } from "../../../../cluster/types.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
+import { jsonKey } from "../forms/json-values.ts";
 import { listParameter, numberParameter, queryForm, refuseQuery } from "../forms/query.ts";
 import { sendJson } from "../kit/responses.ts";
 import {
@@ -75,6 +76,7 @@ export const recoveryRoutes: Routes = (app, kit) => {
         halt: {
           entryIndex: halt.index,
           commandKind: halt.command,
+          ...(halt.key && jsonKey(halt.key)),
           exception: halt.error,
           losesAcknowledged: halt.losesAcknowledged,
         },
