@@ -206,6 +206,12 @@ export class WatchNode implements WatchReader {
     this.service = this.#newService();
   }
 
+  /** Opens the state on disk again while the watches go on, as a replica does when it halts. */
+  async reopen(shard: ShardId): Promise<void> {
+    const replica = this.#replicas.get(shard) ?? assert.fail();
+    replica.machine = await this.#open(replica.database, shard);
+  }
+
   /** Replaces the state of this node's replica by a snapshot of the replica on `from`. */
   async installSnapshotOf(from: WatchNode, shard: ShardId): Promise<void> {
     const theirs = from.#replicas.get(shard);

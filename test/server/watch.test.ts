@@ -325,6 +325,25 @@ describe("A watch", () => {
     assert.deepEqual(await reader.take(1), ["put a=2"]);
   });
 
+  for (const way of ["its log", "a snapshot"]) {
+    test(`repeats nothing when its node's replica is rebuilt from ${way}`, async (t) => {
+      const all = await nodes(t, { nodes: 2 });
+      const reader = new Reader(all.node(0));
+      assert.deepEqual(await reader.take(1), ["progress"]);
+      all.write(make.put("a", "1"));
+      all.write(make.put("a", "2"));
+      assert.deepEqual(await reader.take(2), ["put a=1", "put a=2"]);
+      const next = reader.next();
+      await turn();
+      await all.node(0).reopen(shard);
+      if (way === "a snapshot") {
+        await all.node(0).installSnapshotOf(all.node(1), shard);
+      }
+      all.write(make.put("a", "3"));
+      assert.equal(short(await next), "put a=3");
+    });
+  }
+
   test("is reset when the map has a shard that no arc move explains", async (t) => {
     const all = await nodes(t, { shards: 2 });
     const [first] = all.shardIds;

@@ -41,9 +41,9 @@ export interface LockWaiter {
 
 /**
  * Reports changes to the watches on this node when a replica on this node applies them. Each watch
- * receives the changes in the order of the log. The cost of a change does not grow with the number
- * of watches. The hub looks up the changed key once among the watched keys, and once among the
- * watched prefixes.
+ * receives the changes in the order of the log. A replica that is rebuilt reports old ones again.
+ * The cost of a change does not grow with the number of watches. The hub looks up the changed key
+ * once among the watched keys, and once among the watched prefixes.
  */
 export class WatchHub {
   readonly #listeners = new Set<(changes: ShardChanges) => void>();

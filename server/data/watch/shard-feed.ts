@@ -243,10 +243,7 @@ export class ShardFeed {
 
   /** Handles a matching change or an arc move that the hub has reported. */
   noticed(index: number): void {
-    if (this.#current !== null) {
-      this.#current = null;
-      this.#position = positionAt(index - 1);
-    }
+    this.#continueAfter(index - 1);
     this.#options.wake();
   }
 
@@ -255,8 +252,18 @@ export class ShardFeed {
    * report the changes between `index` and the snapshot.
    */
   replaced(index: number): void {
-    this.#leave(this.#current === null ? this.#position : positionAt(index));
+    this.#continueAfter(index);
     this.#options.wake();
+  }
+
+  /**
+   * Makes a current feed read again after `index`. It never goes back, because a replica that is
+   * rebuilt or replaced reports entries that the feed has already read.
+   */
+  #continueAfter(index: number): void {
+    if (this.#current !== null) {
+      this.#leave(index > this.#position.index ? positionAt(index) : this.#position);
+    }
   }
 
   /** Handles a new cluster map. If the local replica is gone, the feed continues from another. */
