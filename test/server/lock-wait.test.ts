@@ -146,6 +146,18 @@ describe("a request that waits for a lock", () => {
     assert.equal((await acquire("w")).statusCode, 200);
   });
 
+  test("leaves no place behind when a stop ends it, even if it wants to stay", wakes, async () => {
+    await acquire("holder");
+    const body = JSON.stringify({ owner: "w", ttl: "60s" });
+    const answer = fetch(`${url}/v1/locks/l?wait=60s&stay=true`, { method: "POST", body });
+    await isQueued("w");
+    await server.close();
+    const { code, applied } = (await (await answer).json()) as Record<string, unknown>;
+    assert.deepEqual([code, applied], ["shutting_down", "no"]);
+    server = await startServer({}, { service: server.service });
+    assert.deepEqual(await owners(), ["holder"]);
+  });
+
   test("sends nothing while it stays for a few times to live, and keeps its place", async () => {
     await acquire("holder");
     const gate = new Gate("by-w", "lock_keep_alive");

@@ -325,8 +325,7 @@ export class Keyspace {
     checkLockValue(request.value);
     const waiting = { ...request, ...signalsOf(call) };
     const served = await this.#gatekeeper.acquireLock(waiting, call.context());
-    const { type } = served.value.result;
-    if ((request.waitMs ?? 0) > 0 && (type === "lock_busy" || type === "lock_queued")) {
+    if ((request.waitMs ?? 0) > 0 && served.value.result.type === "lock_busy") {
       call.waitedInVain();
     }
     return acquired(request.owner, call.saw(served));

@@ -108,7 +108,8 @@ async function waitInQueue(
     const waitMs = Math.min(Math.ceil(endMs - clock()) + 1, commands.renewMs + 1);
     await node.watches.wakeups.wait(commands.place, waitMs, over);
     if (over.aborted || clock() >= endMs) {
-      return commands.leave(latest);
+      // A stop is answered with "not applied", so it must leave no place behind.
+      return commands.leave(latest, !request.closing.aborted);
     }
     const claimed = await commands.claim();
     if (claimed === null) {
@@ -206,11 +207,11 @@ class LockCommands {
 
   /**
    * Removes the request's place from the queue, or releases the lock if the lock has just passed to
-   * the request. Does nothing if the client keeps its place and is still connected.
+   * the request. Does nothing if the client may keep its place, wants to, and is still connected.
    */
-  async leave(latest: Outcome): Promise<Outcome> {
+  async leave(latest: Outcome, mayStay = true): Promise<Outcome> {
     const { lock, owner, gone } = this.request;
-    const stays = this.request.stays && !gone.aborted;
+    const stays = mayStay && this.request.stays && !gone.aborted;
     const { result } = latest.value;
     if (stays && this.#unknownOutcome !== null) {
       throw unknown(owner, this.#unknownOutcome);
