@@ -223,6 +223,24 @@ function connectionTests(isSecure: boolean): void {
     await server.close();
   });
 
+  test("a stop lets an answer arrive whose client reads slowly", wakes, async () => {
+    const server = await startServer({ pageBytesMax: 8 * MiB }, { certificate: await certificate });
+    const { port } = await server.listen();
+    for (let at = 0; at < 7; at++) {
+      await server.request({ method: "PUT", url: `/v1/kv/${at}`, payload: Buffer.alloc(MiB, 255) });
+    }
+    const [idle, slow] = [connect(port), connect(port)];
+    idle.write(get("/livez"));
+    slow.write(get("/v1/kv?prefix="));
+    await Promise.all([once(idle, "data"), once(slow, "readable")]);
+    const closed = server.close();
+    await untilClosed(idle);
+    const [head = "", body = ""] = (await readToEnd(slow)).split("\r\n\r\n");
+    assert.ok(Number(/content-length: (\d+)/i.exec(head)?.[1]) > 7 * MiB, head);
+    assert.match(head, new RegExp(`content-length: ${body.length}\r`, "i"));
+    await closed;
+  });
+
   // The test fails before a time limit of the server could close the connections.
   test(
     "a connection without a request does not keep the server from closing",

@@ -86,7 +86,17 @@ export class Connections {
       this.#received(response, refusing(417));
     // Node would send `100 Continue` at once, even if the request is then refused; see `readBody`.
     server.on("checkContinue", (request, response) => server.emit("request", request, response));
+    // Node calls a connection idle once its answer is queued, and would cut that answer at a stop.
+    server.closeIdleConnections = () => this.#closeIdle();
     return server.on("request", onRequest).on("checkExpectation", onExpectation);
+  }
+
+  #closeIdle(): void {
+    for (const [socket, connection] of this.#connections) {
+      if (connection.isIdle) {
+        socket.destroy();
+      }
+    }
   }
 
   #received(response: ServerResponse, handler: RequestListener): void {
