@@ -16,3 +16,11 @@ test("an EventSource pauses longer if the node is full than if it stops", () => 
     assert.ok(retryMsAfter(code) >= 4000, code);
   }
 });
+
+test("a refusal keeps the id of its client", () => {
+  const headers = { accept: "text/event-stream", "last-event-id": "abc" };
+  let body = "";
+  const response = { writeHead() {}, end: (text) => (body = text) };
+  refuseAsEvent({ method: "GET", url: "/v1/watch", headers }, response, { retryable: true });
+  assert.match(body, /^retry: 1000\nid: abc\n\nevent: error\n/);
+});

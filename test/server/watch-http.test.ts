@@ -96,6 +96,19 @@ describe("watching over HTTP", () => {
     }
   };
 
+  test("a resumed stream without changes keeps the id of its client", async () => {
+    const read = async (headers: Record<string, string>) =>
+      (await fetch(`${base}/v1/watch?prefix=w/&timeout=100ms`, { headers })).text();
+    const reader = await Reader.open(`${base}/v1/watch?prefix=w/`);
+    await put("w/a", "1");
+    const { id } = await reader.next();
+    reader.response.destroy();
+    // By the standard, a stream begins without an id, and each empty line stores the present one.
+    const [first] = (await read({ "last-event-id": id })).split("\n\n");
+    assert.equal(first, `retry: 1000\nid: ${id}`);
+    assert.match(await read({}), /^retry: 1000\n\n/);
+  });
+
   test("changes under a prefix come as events, with values as text or base64", async () => {
     const reader = await Reader.open(`${base}/v1/watch?prefix=w/&previous=1`);
     assert.equal(reader.response.headers["content-type"], "text/event-stream");

@@ -1,5 +1,5 @@
 import { randomInt } from "node:crypto";
-import type { IncomingMessage, ServerResponse } from "node:http";
+import type { IncomingHttpHeaders, IncomingMessage, ServerResponse } from "node:http";
 import { splitTarget } from "../forms/percent.ts";
 import type { Problem } from "../forms/problem.ts";
 
@@ -22,6 +22,18 @@ export function refuseAsEvent(
   response.writeHead(200, { "content-type": "text/event-stream", "cache-control": "no-store" });
   // An `EventSource` always waits as long as it is told, so a crowd needs long and uneven pauses.
   const retryMs = fullCodes.includes(problem.code) ? randomInt(4000, 8000) : 1000;
-  response.end(`retry: ${retryMs}\n\nevent: error\ndata: ${JSON.stringify(problem)}\n\n`);
+  response.end(
+    `${streamStart(headers, retryMs)}event: error\ndata: ${JSON.stringify(problem)}\n\n`,
+  );
   return true;
+}
+
+/**
+ * Returns the first lines of a stream: the time after which a disconnected `EventSource`
+ * reconnects, and the id at which it has resumed. By the standard, each stream begins with an empty
+ * id, which the first empty line would store.
+ */
+export function streamStart(headers: IncomingHttpHeaders, retryMs: number): string {
+  const id = headers["last-event-id"];
+  return `retry: ${retryMs}\n${typeof id === "string" && id !== "" ? `id: ${id}\n` : ""}\n`;
 }

@@ -4,6 +4,7 @@ import { problemOf } from "../forms/problem.ts";
 import { shuttingDown } from "../../../base/api/errors.ts";
 import type { HeldPart } from "../../../base/api/service.ts";
 import { systemTimers } from "../../../base/runtime/timers.ts";
+import { streamStart } from "./event-source.ts";
 import { asServiceError } from "./problems.ts";
 import { commonHeaders, type HeaderList } from "./responses.ts";
 import type { Exchange } from "./exchange.ts";
@@ -47,8 +48,7 @@ export class EventStream {
     reply.raw.once("close", () => this.#resume());
     reply.hijack();
     reply.raw.writeHead(200, headers);
-    // Time in milliseconds after which a disconnected `EventSource` reconnects.
-    reply.raw.write("retry: 1000\n\n");
+    reply.raw.write(streamStart(reply.request.headers, 1000));
   }
 
   /**
