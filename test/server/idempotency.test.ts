@@ -71,3 +71,30 @@ test("A client is an address, or a network of IPv6", () => {
   assert.equal(client("::1"), "0:0:0:0::/64");
   assert.equal(client("fe80::1%eth0"), "fe80:0:0:0::/64");
 });
+
+test("an answer that a node has got by its own retry is not marked as replayed", async (context) => {
+  const server = await startServer();
+  context.after(() => server.close());
+  const send = (method: "PUT" | "POST" | "PATCH", url: string, body = {}, headers = {}) =>
+    server.request({ method, url: `/v1/${url}`, payload: JSON.stringify(body), headers });
+  await send("PUT", "kv/jobs/1");
+  const { token } = (await server.request({ method: "POST", url: "/v1/queues/jobs/" })).json<{
+    token: string;
+  }>();
+  const execute = server.service.executeShard.bind(server.service);
+  server.service.executeShard = async (...given) => {
+    const served = await execute(...given);
+    return { ...served, value: { ...served.value, replayed: true }, isResent: true };
+  };
+  const answers = [
+    await send("PUT", "kv/a"),
+    await server.request({ method: "DELETE", url: "/v1/kv/a" }),
+    await send("POST", "txn", { success: [{ op: "put", key: "a", value: "1" }] }),
+    await send("PATCH", `queues/jobs/1?token=${token}`),
+    await send("PUT", "kv/b", {}, { "idempotency-key": "given" }),
+  ];
+  assert.deepEqual(
+    answers.map(({ statusCode, headers }) => [statusCode < 300, "flotilla-replayed" in headers]),
+    answers.map((answer) => [true, answer === answers.at(-1)]),
+  );
+});

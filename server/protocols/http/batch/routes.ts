@@ -17,7 +17,7 @@ import {
 } from "./operations.ts";
 import { bytesParameter, queryForm, switchParameter } from "../forms/query.ts";
 import { sessionHeader } from "../forms/session-token.ts";
-import { sendJson } from "../kit/responses.ts";
+import { isReplay, sendJson } from "../kit/responses.ts";
 import { callOf, consistencyOf, readParameters, type Routes } from "../kit/route-kit.ts";
 import { compareOf, compareSchema } from "./compares.ts";
 import { RivalCounts } from "./rival-counts.ts";
@@ -80,7 +80,7 @@ export const batchRoutes: Routes = (app, kit) => {
       const ran = result.succeeded ? transaction.success : transaction.failure;
       const bytes = result.results.reduce((sum, each) => sum + valueBytesOf(each), 0);
       request.exchange.holdAnswer(bytes);
-      if (replayed) {
+      if (isReplay(request, replayed)) {
         void reply.headers(withOldHeader(request, "Flotilla-Replayed", "true"));
       }
       const [, session] = sessionHeader(request.headers, { ...served, value: result });

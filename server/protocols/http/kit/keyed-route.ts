@@ -56,7 +56,7 @@ export function keyedRoute<Route extends RouteGenericInterface = RouteGenericInt
       answer = keyed === undefined ? answer : await firstOf(keyed, answer);
     }
     const { status = 200, body } = answer;
-    sendJson(reply, request.exchange, status, body, replayHeader(earlier !== null));
+    sendJson(reply, request.exchange, status, body, replayHeader(request, earlier !== null));
   };
   return { config: { access: "admin", docs: withIdempotency(docs) }, handler } as const;
 }

@@ -1,5 +1,5 @@
 import { Buffer } from "node:buffer";
-import type { FastifyReply, onSendHookHandler } from "fastify";
+import type { FastifyReply, FastifyRequest, onSendHookHandler } from "fastify";
 import { sessionHeader } from "../forms/session-token.ts";
 import type { Exchange } from "./exchange.ts";
 import { addOldHeaders } from "../deprecated/answers.ts";
@@ -53,9 +53,19 @@ export function sendRaw(
   }
 }
 
-/** Returns the header that marks the answer of an earlier attempt. */
-export function replayHeader(isReplayed: boolean): HeaderList {
-  return isReplayed ? ["Flotilla-Replayed", "true"] : [];
+type WithHeaders = Pick<FastifyRequest, "headers">;
+
+/**
+ * Returns whether a client gets the answer of an earlier request. Without an Idempotency-Key, a
+ * shard has only replayed its answer to a node that has sent the command again.
+ */
+export function isReplay({ headers }: WithHeaders, isReplayed: boolean): boolean {
+  return isReplayed && headers["idempotency-key"] !== undefined;
+}
+
+/** Returns the header that marks the answer of an earlier request; see `isReplay`. */
+export function replayHeader(request: WithHeaders, isReplayed: boolean): HeaderList {
+  return isReplay(request, isReplayed) ? ["Flotilla-Replayed", "true"] : [];
 }
 
 /** Sends a JSON answer. `more` has additional headers. */

@@ -5,7 +5,7 @@ import { safeRecord } from "../deprecated/large-values.ts";
 import { digestField } from "../forms/digests.ts";
 import { jsonRecord } from "../forms/json-values.ts";
 import type { CommandOutcome, KeyRecord } from "../../../../storage/commands/commands.ts";
-import type { HeaderList } from "../kit/responses.ts";
+import { type HeaderList, isReplay } from "../kit/responses.ts";
 import type { KeyReply, HttpKeyRequest } from "./key-request.ts";
 import { sessionHeader } from "../forms/session-token.ts";
 
@@ -86,7 +86,7 @@ export function sendChange(
   if (change.sha256 !== undefined) {
     headers.push("Repr-Digest", digestField(change.sha256));
   }
-  if (served.value.replayed) {
+  if (isReplay(request, served.value.replayed)) {
     headers.push("Flotilla-Replayed", "true");
   }
   reply.send(change.status, headers, body);

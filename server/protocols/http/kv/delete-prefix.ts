@@ -54,5 +54,5 @@ export async function deletePrefix(
     more: next !== null,
     ...(next === null ? {} : { next_cursor: writeCursor(next) }),
   };
-  sendJson(reply, request.exchange, 200, body, replayHeader(replayed === true));
+  sendJson(reply, request.exchange, 200, body, replayHeader(request, replayed === true));
 }

@@ -203,7 +203,7 @@ function answer(
     request.exchange,
     200,
     { ...jsonKey(lock), ...document },
-    replayHeader(isReplayed),
+    replayHeader(request, isReplayed),
   );
 }
 

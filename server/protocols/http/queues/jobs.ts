@@ -160,7 +160,7 @@ async function onFail(
     ...jsonJob(job),
     ...(letter && ("key" in letter ? { failed_key: letter.key } : { failed_key64: letter.key64 })),
   };
-  sendJson(reply, request.exchange, 200, body, replayHeader(replayed));
+  sendJson(reply, request.exchange, 200, body, replayHeader(request, replayed));
 }
 
 function failureOptionsText({ final = false, delay, at }: Fail["Body"]): string {

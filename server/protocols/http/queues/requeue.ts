@@ -72,7 +72,7 @@ export const requeueRoutes: Routes = (app, kit) => {
       const idempotency = idempotencyOfWhole(request);
       const { moved, next, replayed } = await requeue(kit.keyspace, page, call, idempotency);
       const rest = next === null ? { more: false } : { more: true, next_cursor: writeCursor(next) };
-      sendJson(reply, request.exchange, 200, { moved, ...rest }, replayHeader(replayed));
+      sendJson(reply, request.exchange, 200, { moved, ...rest }, replayHeader(request, replayed));
     },
   );
 };

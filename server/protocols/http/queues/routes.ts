@@ -143,7 +143,7 @@ async function onTake(
       "no key with this prefix is free; ?wait=30s waits for one",
     );
   }
-  const headers = replayHeader(taken[0]?.replayed === true);
+  const headers = replayHeader(request, taken[0]?.replayed === true);
   sendJson(reply, request.exchange, 200, query.count === null ? first : { items }, headers);
 }
 

@@ -151,7 +151,7 @@ function addVersionRoutes(app: FastifyInstance, kit: RouteKit): void {
     const restore = () => restoreVersion({ kit, request, call, keys, id, keyed }, version);
     const kept = await keyed?.answerOnce(keys.lock, restore);
     const body = { version: String(kept?.answer ?? (await restore())) };
-    sendJson(reply, request.exchange, 200, body, replayHeader(kept?.replayed === true));
+    sendJson(reply, request.exchange, 200, body, replayHeader(request, kept?.replayed === true));
   });
 }
 
@@ -220,7 +220,7 @@ function changing(kit: RouteKit, form: ChangeForm, run: (change: Change) => Prom
       new SingleReply(reply).send(error.status, headers, holder);
       return;
     }
-    sendJson(reply, request.exchange, 200, { ok: true }, replayHeader(isReplayed));
+    sendJson(reply, request.exchange, 200, { ok: true }, replayHeader(request, isReplayed));
   };
 }
 

@@ -83,7 +83,7 @@ async function onKeep(
     call.userMeter?.spend();
   }
   const body = { ...jsonKey(group), created, ttl_ms: ttlMs };
-  sendJson(reply, request.exchange, created ? 201 : 200, body, replayHeader(isRepeated));
+  sendJson(reply, request.exchange, created ? 201 : 200, body, replayHeader(request, isRepeated));
 }
 
 /** Creates or renews a group. Only the renewal is free, so a user over its limit creates none. */
@@ -118,7 +118,7 @@ async function onEnd(
   const once = keyed?.part("end").attempts;
   const { value } = await kit.keyspace.execute({ type: "group_end", group }, call, once);
   const { deleted } = value.result;
-  const headers = replayHeader(value.replayed && keyed !== null);
+  const headers = replayHeader(request, value.replayed && keyed !== null);
   sendJson(reply, request.exchange, 200, { ...jsonKey(group), deleted }, headers);
 }
 
