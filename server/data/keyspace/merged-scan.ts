@@ -8,6 +8,7 @@ import { KeysLost, type DamagedKeys } from "../../routing/damage.ts";
 import { snapshotExpired } from "../../routing/failures.ts";
 import type { Call } from "./call.ts";
 import type { Gatekeeper } from "./gatekeeper.ts";
+import { findLockedSpan, isKeyLocked } from "./locked-keys.ts";
 import type { ListMoment } from "./moments.ts";
 
 /** The range of keys, and how to read it. */
@@ -58,14 +59,18 @@ interface ShardPart extends Bounds {
   items: readonly ScanItem[];
   at: number;
   hasMore: boolean;
-  /** The next damaged keys. A partial, ascending scan reads up to them, and then skips them. */
-  gap?: DamagedKeys | undefined;
+  /** Damaged or locked keys. A partial, ascending scan reads up to them, and then skips them. */
+  gap?: (DamagedKeys & { readonly isLocked?: true }) | undefined;
   /** Number of keys that the scan had returned when the current chunk was read. */
   takenBefore: number;
 }
 
 const chunkBytesMin = 64 * 1024;
 const shortKeyBytes = 48;
+/** Number of searches for locked keys after which a scan leaves out whole shards instead. */
+const lockSearchesMax = 64;
+/** Number of keys among which one search finds a locked one. */
+const lockSearchKeys = 1024;
 
 /**
  * Reads a range of keys from several shards in byte order. Reads each shard in chunks and merges
@@ -75,7 +80,7 @@ const shortKeyBytes = 48;
  * Only `fill` waits. After it, the caller takes keys until a chunk is used up.
  */
 export class MergedScan {
-  /** The shards whose keys a partial scan has left out, wholly or from some key on. */
+  /** The shards whose keys a partial scan has left out, wholly or in part. */
   readonly missing: ShardId[];
   /** The damaged ranges that a partial scan has left out. */
   readonly lost: DamagedKeys[] = [];
@@ -98,6 +103,7 @@ export class MergedScan {
   readonly #rest: Bounds;
   /** `Router.lastMove` when the parts were chosen. Null before the first `fill`. */
   #lastMove: number | null = null;
+  #lockSearches = 0;
 
   constructor(gatekeeper: Gatekeeper, call: Call, range: ScanRange) {
     this.#gatekeeper = gatekeeper;
@@ -252,17 +258,11 @@ export class MergedScan {
     try {
       await this.#read(part);
     } catch (error) {
-      const isUnreachable = error instanceof ServiceError && error.code === "no_leader";
-      if (this.#range.partial === undefined || !(isUnreachable || error instanceof KeysLost)) {
-        throw error;
-      }
-      const keys = error instanceof KeysLost ? error.keys : null;
-      if (keys !== null && !this.#range.reverse && isAhead(keys, part)) {
-        part.gap = keys;
-      } else {
+      const gap = await this.#gapOf(part, error);
+      part.gap = gap ?? undefined;
+      if (gap === null) {
         part.hasMore = false;
-        part.gap = undefined;
-        this.missing.push(part.shard);
+        this.#noteMissing(part.shard);
       }
     }
     const { gap } = part;
@@ -270,12 +270,61 @@ export class MergedScan {
       return;
     }
     if (!part.hasMore) {
-      this.lost.push(gap);
-      part.start = gap.end ?? part.start;
+      if (gap.isLocked !== true) {
+        this.lost.push(gap);
+      } else if (gap.end === null || Buffer.compare(gap.start, gap.end) < 0) {
+        this.#noteMissing(part.shard);
+      }
+      this.#narrow(part, gap.end ?? part.start);
       part.hasMore = gap.end !== null;
       part.gap = undefined;
     }
     await this.#refill(part);
+  }
+
+  #noteMissing(shard: ShardId): void {
+    if (!this.missing.includes(shard)) {
+      this.missing.push(shard);
+    }
+  }
+
+  /**
+   * Returns the keys that a partial scan skips after a failed read, or null if it leaves out the
+   * rest of the shard. Throws the error if the scan must fail.
+   */
+  async #gapOf(part: ShardPart, error: unknown): Promise<NonNullable<ShardPart["gap"]> | null> {
+    const { partial, reverse } = this.#range;
+    const isUnreachable = error instanceof ServiceError && error.code === "no_leader";
+    if (
+      partial === undefined ||
+      !(isUnreachable || error instanceof KeysLost || isKeyLocked(error))
+    ) {
+      throw error;
+    }
+    if (reverse === true) {
+      return null;
+    }
+    if (error instanceof KeysLost) {
+      return error.keys !== null && isAhead(error.keys, part) ? error.keys : null;
+    }
+    // Only a lock whose home shard lacks its majority is refused at once, as a search needs it.
+    const isQuick = isKeyLocked(error) && error.options.extra?.["missing_voters"] !== undefined;
+    return isQuick && this.#lockSearches++ < lockSearchesMax
+      ? this.#findLocked(part).catch((second: unknown) => this.#gapOf(part, second))
+      : null;
+  }
+
+  async #findLocked(part: ShardPart): Promise<NonNullable<ShardPart["gap"]>> {
+    const { shard, start, held } = part;
+    const range = { start, end: part.gap?.start ?? part.end };
+    const query = { type: "scan", ...range, bytesMax: chunkBytesMin, keysOnly: true } as const;
+    const ask = (end: Uint8Array | null, limit: number, consistency: Consistency) => {
+      const context = { ...this.#call.step(), hold: held.hold };
+      return this.#gatekeeper.queryShard(shard, { ...query, end, limit }, consistency, context);
+    };
+    const known = await ask(range.end, lockSearchKeys, { type: "stale" });
+    const span = await findLockedSpan(range, known, (end) => ask(end, 1, this.#range.consistency));
+    return { shard, ...span, isLocked: true };
   }
 
   async #read(part: ShardPart): Promise<void> {

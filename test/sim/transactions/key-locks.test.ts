@@ -61,6 +61,33 @@ test("without a majority of the home, requests for locked keys fail soon and nam
   assert.deepEqual(await scene.settled(a, b, free), [[], [], ["6"]]);
 });
 
+test("a partial list leaves out only the keys of undecided transactions", async () => {
+  const scene = await Scene.start(5, 6);
+  const { cluster } = scene;
+  await cluster.pass(1000);
+  const { home, other, lost, via } = divide(scene);
+  const keyOf = (letter: string) => scene.keyIn(other, letter);
+  await scene.end(
+    Promise.all([..."abcefghijkl"].map((it) => scene.send(via, append(keyOf(it), "1")))),
+  );
+  scene.delayMs = ({ command }) => (command.type === "txn_decide" ? 1000 : 0);
+  // The transaction would create two of its keys.
+  const locked = [scene.keyIn(home), ...[..."adjz"].map(keyOf)];
+  void scene.send(lost[0] ?? "", transaction(locked.map((key) => append(key, "2"))));
+  await scene.reach("txn_prepare");
+  lost.forEach((id) => cluster.machine(id).end("killed"));
+  await cluster.pass(5000);
+  for (const { id } of cluster.machines.filter((it) => !lost.includes(it.id))) {
+    for (const limit of [1, 100]) {
+      const list = done(await scene.end(scene.listPartially(id, limit)));
+      assert.deepEqual([list.keys, list.lost], [[..."bcefghikl"].map(keyOf), []]);
+      assert.equal(list.missing.filter((shard) => shard === other).length, 1);
+    }
+  }
+  const reversed = done(await scene.end(scene.listPartially(via, 100, true)));
+  assert.ok(reversed.missing.includes(other));
+});
+
 for (const step of ["txn_prepare", "txn_finish"]) {
   test(`a token that is revoked during ${step} tears nothing`, async () => {
     const scene = await Scene.start();

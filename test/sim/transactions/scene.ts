@@ -8,6 +8,7 @@ import type { Call } from "../../../server/data/keyspace/call.ts";
 import type { Keyspace } from "../../../server/data/keyspace/keyspace.ts";
 import type { CommandRequest } from "../../../server/data/keyspace/operations.ts";
 import type { TransactionLedger } from "../../../storage/transactions/ledger.ts";
+import { rangeOf } from "../../../server/data/keyspace/listing.ts";
 import { withCall } from "../node/calls.ts";
 import { ScriptedCluster } from "../node/scripted-cluster.ts";
 import { bytes } from "../node/simulated-door.ts";
@@ -83,6 +84,19 @@ export class Scene implements StepListener {
     return this.#call(via, async (keyspace, call) =>
       listOf((await keyspace.query(get(key), consistency, call)).value.record),
     );
+  }
+
+  /** Begins to list all keys, without those that cannot be read. */
+  listPartially(via: string, limit: number, reverse = false) {
+    return this.#call(via, async (keyspace, call) => {
+      const range = { ...rangeOf(bytes(""), null, null), limit, reverse, bytesMax: 2 ** 20 };
+      const consistency = { type: "linearizable" } as const;
+      const how = { keysOnly: true, delimiter: null, consistency, partial: { skipped: [] } };
+      const listing = await keyspace.scan({ ...range, ...how }, call);
+      const keys: string[] = [];
+      await listing.forEach((it) => keys.push(String(Buffer.from("key" in it ? it.key : []))) > 0);
+      return { keys, missing: listing.missingShards, lost: listing.lostKeys };
+    });
   }
 
   /** Lets time pass until a promise has resolved. */

@@ -77,7 +77,7 @@ export function scanForm(kit: RouteKit) {
       "Answer with `count` in place of the keys and prefixes. Add up the pages. `limit` makes them shorter.",
     ),
     partial: switchParameter(
-      "Leave out the shards that cannot be read, and name them in `missing_shards`. Damaged keys are left out, too, and named in `lost_ranges`.",
+      "Leave out the shards that cannot be read, and name them in `missing_shards`. It also names a shard whose locked keys are left out. Damaged keys are left out, too, and named in `lost_ranges`.",
     ),
     skip_shard: listParameter(
       numberParameter({

@@ -38,7 +38,7 @@ export const meanings: Readonly<Record<string, string>> = {
   failure: "The operations that run if a comparison does not hold.",
   key: "The key, as text.",
   key64: "The key in base64url, in place of `key`.",
-  lost_ranges: "The damaged keys that a partial list has left out.",
+  lost_ranges: "The damaged keys that a partial list has left out, wholly or in part.",
   missing_shards: "The shards that a partial list has left out.",
   op: "The operation, or the operator of a comparison.",
   operations: "The operations of the batch. They are independent.",
