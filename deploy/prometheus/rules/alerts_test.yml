@@ -481,6 +481,41 @@ tests:
         eval_time: 20m
         exp_samples: []
 
+  # Prometheus keeps the last list of a discovery URL that no longer answers.
+  - name: The alert of a dead node ends with its removal, also if its target stays
+    interval: 1m
+    input_series:
+      - { series: 'up{job="kv",instance="n1"}', values: "1x20 0x10" }
+      - { series: 'flotilla_build_info{job="kv",instance="n1"}', values: "1x20 stale" }
+      - { series: 'flotilla_ring_epoch{job="kv",instance="n1"}', values: "4x10 5x9 stale" }
+      - { series: 'up{job="kv",instance="n3"}', values: "1x5 0x25" }
+      - { series: 'flotilla_build_info{job="kv",instance="n3"}', values: "1x5 stale" }
+      - { series: 'flotilla_peer_up{job="kv",instance="n1",peer="n3"}', values: "1x5 0x4 stale" }
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="FlotillaNodeDown"})
+        eval_time: 10m
+        exp_samples: [{ labels: '{instance="n3"}', value: 1 }]
+      - expr: count by (instance) (ALERTS{alertname="FlotillaNodeDown"})
+        eval_time: 14m
+        exp_samples: []
+      - expr: count by (instance) (ALERTS{alertname="FlotillaNodeDown"})
+        eval_time: 28m
+        exp_samples: [{ labels: '{instance="n1"}', value: 1 }]
+
+  - name: A node without a cluster map does not end the alert of a dead node
+    interval: 1m
+    input_series:
+      - { series: 'up{job="kv",instance="n1"}', values: "1x30" }
+      - { series: 'flotilla_build_info{job="kv",instance="n1"}', values: "1x30" }
+      - { series: 'flotilla_ring_epoch{job="kv",instance="n1"}', values: "4x10 0x19" }
+      - { series: 'up{job="kv",instance="n3"}', values: "1x5 0x25" }
+      - { series: 'flotilla_build_info{job="kv",instance="n3"}', values: "1x5 stale" }
+      - { series: 'flotilla_peer_up{job="kv",instance="n1",peer="n3"}', values: "1x5 0x4 stale" }
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="FlotillaNodeDown"})
+        eval_time: 20m
+        exp_samples: [{ labels: '{instance="n3"}', value: 1 }]
+
   - name: The quorum is lost when the targets of a majority vanish, and stays lost without any target
     interval: 1m
     input_series:

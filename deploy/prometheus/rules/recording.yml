@@ -3,11 +3,19 @@
 groups:
   - name: flotilla-recording
     rules:
+      # The targets of removed nodes, which stay in the last list of a discovery URL that no longer
+      # answers. Such a node was a peer, and the nodes with a cluster map have stopped naming it.
+      # The rule reads its own results, so that an outage of these nodes does not bring it back.
+      - record: flotilla:removed
+        expr: >-
+          up == 0 and on (job, namespace, cluster, instance) (flotilla:removed or (last_over_time(flotilla:peer_up:max[1d]) and on (job, namespace, cluster) flotilla_ring_epoch > 0))
+          unless on (job, namespace, cluster, instance) label_replace(max by (job, namespace, cluster, peer) (flotilla_peer_up), "instance", "$1", "peer", "(.*)")
       # Whether each node answers. A target counts as a node once it has reported a version, so the
       # name of the job does not matter. The rule reads its own results to remember this.
       - record: flotilla:up
         expr: >-
           up and on (job, namespace, cluster, instance) (last_over_time(flotilla_build_info[1d]) or last_over_time(flotilla:up[1d]))
+          unless on (job, namespace, cluster, instance) flotilla:removed
       # The time of the last successful scrape of a voting node. It is kept for a week, also if the
       # cluster has no targets any more. Readers alone are no cluster, so their job may vanish.
       - record: flotilla:last_voter_scrape:timestamp_seconds
