@@ -15,22 +15,29 @@ export class HaltedEntry implements Halt {
   readonly transaction: string | null;
   /** Whether the replica leads, and no voter that it reaches could take over. */
   haltsShard = false;
+  readonly #key: Uint8Array | null;
   readonly #id: EntryId;
   readonly #terms: TermHistory;
   #isOvertaken = false;
 
   /** Describes the exception that `machine` has just thrown for `entry`. */
   constructor(entry: Entry, thrown: unknown, machine: StateMachine, terms: TermHistory) {
-    const { name, message, stack = "" } = asError(thrown);
+    const error = asError(thrown);
+    const { name, message } = error;
     const failed = machine.failedCommand?.() ?? null;
-    const calls = stack.replace(message, "").split("\n");
     this.index = entry.index;
     this.command = failed?.kind ?? "no command";
     this.error = `${name}: ${withoutData(message, [entry.payload, ...rowsOf(failed)])}`;
-    this.stack = calls.filter((line) => /^\s+at /.test(line)).join("\n");
+    this.stack = callsOf(error);
     this.transaction = failed?.transaction ?? null;
+    this.#key = failed?.key ?? null;
     this.#id = { index: entry.index, term: entry.term };
     this.#terms = terms;
+  }
+
+  /** See `FailedCommand.key`. Only administrators may see it. */
+  get key(): Uint8Array | null {
+    return this.#key;
   }
 
   /** Whether another member has applied the entry. */
@@ -63,6 +70,12 @@ const hidden = "…";
 /** Returns whether an exception of a state machine comes from the disk, and not from a bug. */
 export function isStoreFailure(error: unknown): boolean {
   return error instanceof Error && (error.name === "StoreFailure" || isStoreFailure(error.cause));
+}
+
+/** Returns the stack of an error without its message, which may quote a key or a value. */
+export function callsOf({ message, stack = "" }: Error): string {
+  const lines = stack.replace(message, "").split("\n");
+  return lines.filter((line) => /^\s+at /.test(line)).join("\n");
 }
 
 function rowsOf(failed: FailedCommand | null): readonly Uint8Array[] {
