@@ -46,6 +46,7 @@ const changesMax = 1000;
 const scannedRowsMax = 8000;
 /** One step blocks the event loop for about a millisecond. */
 const rowsPerStep = 500;
+const namesPerStep = 1000;
 
 /**
  * Returns the next rows for the taker. Pages show different moments. That is enough, because each
@@ -148,38 +149,94 @@ export function hasForeignRows(
     : stage === "cancelled";
 }
 
+/** Receives a row, and returns whether the page has room for another one. */
+type Take = (table: MovingTable, row: StateRow, isMoving: boolean) => boolean;
+
+/** The search of one page in one table. */
+interface TableWalk {
+  readonly table: MovingTable;
+  readonly start: Uint8Array;
+  readonly take: Take;
+  /** Counts a row. Returns false if the page must end with it. */
+  readonly count: () => boolean;
+}
+
 /**
  * Passes rows to `take` until it returns false, and returns the cursor after them. Rows that do not
  * move are passed only if their table can have obstacles.
  */
 async function walk(
-  { store, tables, moves }: Rows,
+  source: Rows,
   numbers: readonly number[],
   from: RowCursor,
-  take: (table: MovingTable, row: StateRow, isMoving: boolean) => boolean,
+  take: Take,
 ): Promise<RowCursor> {
   let scanned = 0;
+  const count = (): boolean => ++scanned < scannedRowsMax;
   for (const number of numbers.filter((each) => each >= from.table).sort((a, b) => a - b)) {
-    const table = tables.get(number) ?? { table: number };
-    const needsAll = !tables.has(number) || (table.nameInBody ?? table.obstacle) !== undefined;
-    const needsBody = (key: Uint8Array): boolean =>
-      needsAll || moves(table.nameInKey?.(key) ?? key);
+    const table = source.tables.get(number) ?? { table: number };
     const start = number === from.table ? from.key : firstCursor.key;
-    const scan = store.scan(number, start, null, needsBody);
-    try {
-      for (let rows; (rows = await scan.next(rowsPerStep)).length > 0;) {
-        for (const row of rows) {
-          const isMoving = !tables.has(number) || rowMoves(table, row, moves);
-          const isFull = (isMoving || needsAll) && !take(table, row, isMoving);
-          scanned += 1;
-          if (isFull || scanned >= scannedRowsMax) {
-            return { ...firstCursor, table: number, key: keyAfter(row.key) };
-          }
-        }
-      }
-    } finally {
-      await scan.close();
+    const walkTable = number === stateTable.keys ? walkKeys : walkRows;
+    const key = await walkTable(source, { table, start, take, count });
+    if (key !== null) {
+      return { ...firstCursor, table: number, key };
     }
   }
   return { ...firstCursor, table: afterTables };
+}
+
+/** Resolves to the key with which the next page begins, or to null at the end of the table. */
+async function walkRows(
+  { store, tables, moves }: Rows,
+  { table, start, take, count }: TableWalk,
+): Promise<Uint8Array | null> {
+  const isScratch = !tables.has(table.table);
+  const needsAll = isScratch || (table.nameInBody ?? table.obstacle) !== undefined;
+  const needsBody = (key: Uint8Array): boolean => needsAll || moves(table.nameInKey?.(key) ?? key);
+  const scan = store.scan(table.table, start, null, needsBody);
+  try {
+    for (let rows; (rows = await scan.next(rowsPerStep)).length > 0;) {
+      for (const row of rows) {
+        const isMoving = isScratch || rowMoves(table, row, moves);
+        const isFull = (isMoving || needsAll) && !take(table, row, isMoving);
+        if (isFull || !count()) {
+          return keyAfter(row.key);
+        }
+      }
+    }
+    return null;
+  } finally {
+    await scan.close();
+  }
+}
+
+/**
+ * Like `walkRows`, for the table of keys. Most of its rows stay, and passing a name takes a fifth
+ * of the time of a row. So only the rows that move are read, each as it is by then.
+ */
+async function walkKeys(
+  { store, moves }: Rows,
+  { table, start, take, count }: TableWalk,
+): Promise<Uint8Array | null> {
+  const scan = store.names(table.table, start, null);
+  try {
+    for (let names; (names = await scan.next(namesPerStep)).length > 0;) {
+      for (const name of names) {
+        const key = Buffer.from(name, "latin1");
+        const isMoving = moves(key);
+        const body = isMoving ? store.stored.readingOnce(() => store.get(table.table, key)) : null;
+        if (isMoving && body === null) {
+          // The key was deleted, or the whole replica. The next page finds out which.
+          return key;
+        }
+        const isFull = body !== null && !take(table, { key, body }, true);
+        if (isFull || !count()) {
+          return keyAfter(key);
+        }
+      }
+    }
+    return null;
+  } finally {
+    await scan.close();
+  }
 }

@@ -8,8 +8,11 @@ import {
   AlignmentRound,
   type RoundOptions,
 } from "../../server/control/reconfiguration/arcs/alignment-round.ts";
+import { copyPage } from "../../storage/arcs/pages.ts";
+import { firstCursor } from "../../storage/commands/arc-commands.ts";
 import type { Command } from "../../storage/commands/commands.ts";
 import { chunkKeyOf } from "../../storage/commands/large-commands.ts";
+import { StateStore } from "../../storage/state/state-store.ts";
 import { stateTable } from "../../storage/state/state-tables.ts";
 import { fuzzParameters } from "../support/seed.ts";
 import { bytes, make, plain, ShardHarness } from "../support/shard-harness.ts";
@@ -63,6 +66,28 @@ test("a move gives the taker exactly the keys of its arcs, as they were, and lea
   assert.deepEqual(donor.run(make.put(key, "late")), { type: "moved" });
   assert.deepEqual(taker.run(make.put(staying, "wrong")), { type: "moved" });
   assert.equal((await donor.machine.query({ type: "get", key: bytes(key) })).type, "moved");
+});
+
+test("a page reads only the rows that move, and passes no key whose row has gone meanwhile", async (context) => {
+  const { donor } = await MovingShards.create();
+  const names = Array.from({ length: 100 }, (_, at) => `k${100 + at}`);
+  donor.apply(names.map((name) => plain(make.put(name, "v"))));
+  await donor.persist();
+  const moving = names.filter((name) => moves(name));
+  const store = new StateStore(donor.database, donor.machine.shard, null);
+  const tables = new Map([[stateTable.keys, { table: stateTable.keys }]]);
+  const source = { store, tables, moves: (name) => moves(String(name)) };
+  const { mock } = context.mock.method(store, "get");
+  // The replica is removed while the page is read.
+  mock.mockImplementationOnce(() => null, 3);
+  const first = await copyPage(source, firstCursor, 0);
+  assert.equal(String(first.next.key), moving[3]);
+  const second = await copyPage(source, first.next, 0);
+  assert.deepEqual(
+    [...first.rows, ...second.rows].map((row) => String(row.key)),
+    moving,
+  );
+  assert.equal(mock.callCount(), moving.length + 1);
 });
 
 test("a retry gets its first answer: by request id in the donor, by Idempotency-Key in the taker", async () => {
