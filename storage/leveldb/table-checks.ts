@@ -73,7 +73,7 @@ export class TableChecks {
     }
   }
 
-  /** Returns the keys of the damaged blocks. An iterator also looks at the records beside its range. */
+  /** Returns the keys of the damaged blocks. An iterator also reads beside its range. */
   ofRange(table: HeldTable, { gte, lt }: KeyRange, time: CheckTime): readonly BlockLoss[] {
     const map = this.#map;
     const first = Math.max(map.find(gte) - 1, 0);

@@ -10,7 +10,7 @@ import { Prng } from "../support/prng.ts";
 import { seed } from "../support/seed.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 
-/** Number of puts, deletions and reads of each test. `MODEL_OPERATIONS=10000000` runs for longer. */
+/** Number of puts, deletions and reads. `MODEL_OPERATIONS=10000000` runs for longer. */
 const operations = Number(process.env["MODEL_OPERATIONS"] ?? 90_000);
 const keys = 6000;
 
