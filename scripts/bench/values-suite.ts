@@ -4,7 +4,7 @@ import { join, resolve } from "node:path";
 import { setTimeout as delay } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
-import { sizeOfFiles } from "../../server/telemetry/observation.ts";
+import { sizeOfFiles } from "../../server/telemetry/directory-size.ts";
 import { readBytesOf, writtenBytesOf } from "../lib/process-usage.ts";
 import { hasEtcd } from "./etcd-cluster.ts";
 import { compileGrpcLoad } from "./grpc-load.ts";

@@ -1,9 +1,5 @@
-import { readdir, stat } from "node:fs/promises";
-import { join } from "node:path";
 import type { DataDirectory } from "../../storage/directory/data-directory.ts";
 import { measureSpace } from "../../storage/directory/disk-space.ts";
-import { heldFolder } from "../../storage/leveldb/held-tables.ts";
-import { processesFolder } from "../../storage/directory/process-directories.ts";
 import type { MultiRaft } from "../../cluster/multiraft/multi-raft.ts";
 import type { Replica } from "../../cluster/multiraft/replica/replica.ts";
 import { firstFeatureLevel } from "../../cluster/feature-level.ts";
@@ -26,6 +22,7 @@ import { NamespaceMachine } from "../../storage/namespace/namespace-machine.ts";
 import type { NodeCore } from "../routing/node-core.ts";
 import type { FailureDetector } from "./failure-detector.ts";
 import type { DegradationDetector } from "./degradation.ts";
+import { DirectorySize } from "./directory-size.ts";
 import { hasCaughtUp, type HealthSnapshot } from "./health.ts";
 import type { ClusterView, NodeView, ShardView } from "../base/api/service.ts";
 import type { Config } from "../base/config/config.ts";
@@ -110,6 +107,7 @@ export interface DiskSnapshot {
 
 /** Reads the state of a running node for metrics, health checks and GET /v1/cluster. */
 export class Observation {
+  readonly #size: DirectorySize;
   readonly #options: ObservationOptions;
   readonly #roundTripMs = new Map<NodeId, number>();
   readonly #lastHeardMs = new Map<NodeId, number>();
@@ -124,6 +122,7 @@ export class Observation {
 
   constructor(options: ObservationOptions) {
     this.#options = options;
+    this.#size = new DirectorySize(options.config.data);
   }
 
   ticked(nowMs: number): void {
@@ -154,7 +153,7 @@ export class Observation {
     const { config, directory } = this.#options;
     const { sizeBytes, freeBytes } = await measureSpace(config.data);
     const hasSize = Number.isFinite(sizeBytes);
-    const usedBytes = await sizeOfFiles(config.data);
+    const usedBytes = await this.#size.measure();
     this.#disk = {
       sizeBytes: hasSize ? sizeBytes : 0,
       freeBytes: hasSize ? freeBytes : 0,
@@ -446,23 +445,4 @@ export function lagBytesOf({
 
 function lastMoveOf(map: ClusterMap | null): number {
   return Math.max(0, ...(map?.shards ?? []).map(({ lastMove = 0 }) => lastMove));
-}
-
-/**
- * Returns the space that all files below a directory occupy on the disk. It skips files that the
- * store deletes while this function runs, and folders that cannot be read, such as `lost+found`.
- * The directories of further processes belong to other nodes, and do not count.
- */
-export async function sizeOfFiles(directory: string): Promise<number> {
-  let bytes = 0;
-  for (const entry of await readdir(directory, { withFileTypes: true })) {
-    const path = join(directory, entry.name);
-    if (entry.isDirectory() && entry.name !== processesFolder && entry.name !== heldFolder) {
-      bytes += await sizeOfFiles(path).catch(() => 0);
-    } else if (entry.isFile()) {
-      const found = await stat(path).catch(() => null);
-      bytes += 512 * (found?.blocks ?? 0);
-    }
-  }
-  return bytes;
 }

@@ -5,7 +5,7 @@ import { open, readdir, readFile, rename, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { test } from "node:test";
 import { Flotilla, NotDoneError } from "../../client/index.ts";
-import { sizeOfFiles } from "../../server/telemetry/observation.ts";
+import { sizeOfFiles } from "../../server/telemetry/directory-size.ts";
 import { buildDiskShim } from "../storage/disk-shim.ts";
 import { startCluster } from "../support/cluster.ts";
 import { launcher } from "../support/command.ts";

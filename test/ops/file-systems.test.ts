@@ -3,7 +3,7 @@ import fs from "node:fs/promises";
 import { syncBuiltinESMExports } from "node:module";
 import { join } from "node:path";
 import { test, type TestContext } from "node:test";
-import { sizeOfFiles } from "../../server/telemetry/observation.ts";
+import { sizeOfFiles } from "../../server/telemetry/directory-size.ts";
 import { DiskSpace } from "../../storage/directory/disk-space.ts";
 import { syncDirectory } from "../../storage/disk/durable-file.ts";
 import {

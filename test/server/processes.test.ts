@@ -14,7 +14,7 @@ import { ProcessIdentities } from "../../server/node/process/process-identities.
 import { settingsOfProcess } from "../../server/node/process/supervised.ts";
 import { activityOfAll, restartPauseMs } from "../../server/node/process/supervisor.ts";
 import { diskIdOf } from "../../server/telemetry/load-meter.ts";
-import { sizeOfFiles } from "../../server/telemetry/observation.ts";
+import { sizeOfFiles } from "../../server/telemetry/directory-size.ts";
 import { createIdentity, noMembership } from "../../storage/directory/identity-file.ts";
 import { refuseForeignFiles } from "../../storage/directory/new-directory.ts";
 import { newCertificates } from "../support/certificates.ts";

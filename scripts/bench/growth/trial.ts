@@ -1,5 +1,5 @@
 import { join } from "node:path";
-import { sizeOfFiles } from "../../../server/telemetry/observation.ts";
+import { sizeOfFiles } from "../../../server/telemetry/directory-size.ts";
 import { outputBytesOf, usageOf, writtenBytesOf } from "../../lib/process-usage.ts";
 import { quotaBytes } from "../etcd-cluster.ts";
 import { cpuSecondsOf, settle } from "../measure.ts";

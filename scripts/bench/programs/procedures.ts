@@ -3,7 +3,7 @@ import { loadavg, tmpdir } from "node:os";
 import { join } from "node:path";
 import { parseArgs } from "node:util";
 import { messageOf } from "../../../cluster/errors.ts";
-import { sizeOfFiles } from "../../../server/telemetry/observation.ts";
+import { sizeOfFiles } from "../../../server/telemetry/directory-size.ts";
 import { freePorts } from "../../lib/free-ports.ts";
 import { outputBytesOf, usageOf } from "../../lib/process-usage.ts";
 import { runProgram } from "../../lib/program.ts";

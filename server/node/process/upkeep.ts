@@ -17,7 +17,7 @@ import type { StopAnswer } from "../../base/api/operations.ts";
 import { DiskSpaceMonitor } from "../../base/runtime/disk-space-monitor.ts";
 import { delay } from "../../base/runtime/timers.ts";
 import type { Census } from "../../control/recovery/census/census.ts";
-import { sizeOfFiles } from "../../telemetry/observation.ts";
+import { sizeOfFiles } from "../../telemetry/directory-size.ts";
 import { Compactions } from "./compactions.ts";
 import type { NodeParts } from "./parts.ts";
 import { Scrubber } from "./scrubber.ts";
