@@ -134,9 +134,7 @@ await runProgram(async () => {
         await createNamespace(subject.native, false);
       }
       await load(subject, otherKeys);
-      rows.push(
-        await measure(subject, { name: "load", run: () => load(subject, keys) }, otherKeys),
-      );
+      rows.push(await measure(subject, { name: "load", run: () => load(subject, keys) }, null));
       for (const procedure of procedures) {
         if (chosen.includes(procedure.name) && procedure.appliesTo?.(subject) !== false) {
           const isDown = procedure.stopsNode === true && nodes < 3;
