@@ -139,8 +139,9 @@ export type DatabaseSizes = Omit<LevelDatabaseOptions, "createIfMissing" | "veri
 };
 
 /**
- * Divides the memory between both databases. The log is written and read in order, so it gains
- * nothing from a large buffer, and needs hardly any cache.
+ * Divides the memory between both databases. LevelDB has one thread for both, so a flush of the log
+ * waits for a compaction of the state. The log's buffer must last that long, and therefore grows
+ * with that of the state. The log is read rarely and in order, so it needs hardly any cache.
  */
 export function databaseSizes(
   options: DataDirectoryOptions,
@@ -154,6 +155,10 @@ export function databaseSizes(
     options.writeBufferBytes === undefined ? space.limits.stateBufferBytes : writeBufferBytes;
   return {
     state: { writeBufferBytes: stateBytes, cacheBytes, openFilesMax },
-    log: { writeBufferBytes, cacheBytes: 256 * 1024, openFilesMax: 74 },
+    log: {
+      writeBufferBytes: Math.max(writeBufferBytes, Math.floor(stateBytes / 2)),
+      cacheBytes: 256 * 1024,
+      openFilesMax: 74,
+    },
   };
 }

@@ -17,7 +17,10 @@ export interface MemoryPlan {
   readonly deadlineBytesMax: number;
   /** Size of the cache of rows that were recently read or written. */
   readonly rowCacheBytes: number;
-  /** Maximum size of a write buffer of the state. LevelDB has two while it flushes one. */
+  /**
+   * Maximum size of a write buffer of the state. That of the log has half of it. LevelDB has two of
+   * each while it flushes, and a backup or a transfer keeps the state's buffers of its moment.
+   */
   readonly stateBufferBytesMax: number;
   /** Size of LevelDB's cache for uncompressed blocks of the state. */
   readonly blockCacheBytes: number;
