@@ -71,9 +71,11 @@ export class KeyReads {
     return verifier.readKey(key, nowMs);
   }
 
-  /** Returns false if `get` would certainly read no file. Reads none itself. */
-  needsDisk(key: Uint8Array): boolean {
-    return !this.#isBuffered(hashOfKey(key)) && this.#verifier.mayHaveKey(key);
+  /** Brings the blocks that `get` would read for these keys into the system's cache. */
+  async prepare(keys: readonly Uint8Array[]): Promise<void> {
+    for (const key of keys.filter((each) => !this.#isBuffered(hashOfKey(each)))) {
+      await this.#verifier.prepareKey(key);
+    }
   }
 
   /** Runs a write of these keys, which must be the only write in progress. */

@@ -5,7 +5,7 @@ import type {
   IterateOptions,
   KeyRange,
 } from "./database.ts";
-import { type StoreFailure, storeFailure } from "./failure.ts";
+import { StoreFailure, storeFailure } from "./failure.ts";
 import { GarbageMap } from "./garbage-map.ts";
 import { keyAfter } from "./key-ranges.ts";
 import { KeyReads } from "./key-reads.ts";
@@ -13,10 +13,9 @@ import { endKey } from "./keys.ts";
 import { Level } from "./level.ts";
 import { LevelBatch } from "./level-batch.ts";
 import { LevelIterator } from "./level-iterator.ts";
-import { atThisMoment } from "./level-moment.ts";
 import { LevelTables } from "./level-tables.ts";
 import { type LevelHealth, LevelWrites } from "./level-writes.ts";
-import { DamagedRead, type LostRanges, type ReadVerifier } from "./lost-ranges.ts";
+import type { LostRanges, ReadVerifier } from "./lost-ranges.ts";
 import { blockingDiskReads, ReadAhead } from "./read-ahead.ts";
 
 /** Options for opening LevelDB. */
@@ -47,8 +46,7 @@ export interface LevelDatabaseOptions {
 
 /** Number of keys that `clear` deletes at a time. Other writes wait about a millisecond. */
 const clearedKeysMax = 250;
-/** Maximum size of the writes that are not in a table yet: two write buffers. */
-const recentBytesMax = 32 * 1024 * 1024;
+const defaultBufferBytes = 16 * 1024 * 1024;
 
 /**
  * A Database on LevelDB 1.20, through the package `level`. All shards of a node share its
@@ -56,11 +54,7 @@ const recentBytesMax = 32 * 1024 * 1024;
  */
 export class LevelDatabase implements Database {
   readonly readAhead = new ReadAhead({
-    read: (keys) =>
-      atThisMoment(this.#level, (snapshot) =>
-        this.#level.hasMany(keys, { snapshot, fillCache: false }),
-      ),
-    needsDisk: (key) => this.#reads?.needsDisk(key) ?? true,
+    read: async (keys) => this.#reads?.prepare(keys),
     clock: () => performance.now(),
     diskReads: blockingDiskReads,
   });
@@ -75,6 +69,8 @@ export class LevelDatabase implements Database {
   #failure: StoreFailure | null = null;
   /** `LevelWrites.writtenBytes` at the last call of `clear`. */
   #bytesAtClear = 0;
+  /** Maximum size of the writes that are not in a table yet: two write buffers. */
+  readonly #recentBytesMax: number;
 
   readonly #health: LevelHealth = {
     checkUsable: () => {
@@ -86,8 +82,10 @@ export class LevelDatabase implements Database {
       (this.#failure ??= storeFailure(`${doing} the store in ${this.path}`, error)),
   };
 
-  private constructor(level: Level, verifier: ReadVerifier | null) {
+  private constructor(level: Level, options: LevelDatabaseOptions) {
+    const { verifier = null, writeBufferBytes = defaultBufferBytes } = options;
     this.#level = level;
+    this.#recentBytesMax = 2 * writeBufferBytes;
     this.#verifier = verifier;
     this.#reads = verifier && new KeyReads(level, verifier);
     this.#writes = new LevelWrites(level, this.#health, this.#reads);
@@ -104,7 +102,7 @@ export class LevelDatabase implements Database {
       keyEncoding: "view",
       valueEncoding: "view",
       createIfMissing: options.createIfMissing,
-      writeBufferSize: options.writeBufferBytes ?? 16 * 1024 * 1024,
+      writeBufferSize: options.writeBufferBytes ?? defaultBufferBytes,
       cacheSize: options.cacheBytes ?? 4 * 1024 * 1024,
       maxOpenFiles: options.openFilesMax ?? 1000,
       compression: true,
@@ -114,7 +112,7 @@ export class LevelDatabase implements Database {
     } catch (error) {
       throw storeFailure(`opening the store in ${path}`, error);
     }
-    return new LevelDatabase(level, options.verifier ?? null);
+    return new LevelDatabase(level, options);
   }
 
   /**
@@ -168,7 +166,8 @@ export class LevelDatabase implements Database {
     try {
       return this.#reads === null ? this.#level.getSync(key) : this.#reads.get(key, nowMs);
     } catch (error) {
-      throw error instanceof DamagedRead ? error : this.#health.poison("reading from", error);
+      // An error of the verifier concerns only this read.
+      throw error instanceof StoreFailure ? error : this.#health.poison("reading from", error);
     }
   }
 
@@ -213,7 +212,10 @@ export class LevelDatabase implements Database {
   async clear(range: KeyRange): Promise<void> {
     this.#health.checkUsable();
     // LevelDB cannot measure recent writes, so assume that all of them are in the range.
-    const recentBytes = Math.min(this.#writes.writtenBytes - this.#bytesAtClear, recentBytesMax);
+    const recentBytes = Math.min(
+      this.#writes.writtenBytes - this.#bytesAtClear,
+      this.#recentBytesMax,
+    );
     this.#bytesAtClear = this.#writes.writtenBytes;
     const iterator = this.iterate(range, { keysOnly: true });
     try {

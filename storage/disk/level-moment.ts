@@ -23,8 +23,8 @@ const uncounted: Pick<Snapshot, "ref" | "unref"> = { ref: () => {}, unref: () =>
 
 /**
  * Calls `open` with a snapshot that is released before this function returns. `open` may pass it
- * only to `iterator` or `hasMany`, which create their iterator at once. Other methods would use the
- * freed snapshot on another thread.
+ * only to `iterator`, which reads it at once. Other methods would use the freed snapshot on another
+ * thread.
  */
 export function atThisMoment<T>(level: Level, open: (snapshot: Snapshot) => T): T {
   const snapshot = level.snapshot();

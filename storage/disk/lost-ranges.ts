@@ -75,8 +75,8 @@ export interface ReadVerifier {
    * @param nowMs the time of `performance.now`
    */
   readKey(key: Uint8Array, nowMs: number): Uint8Array | undefined;
-  /** Returns false if `readKey` would certainly read no file. Reads none itself. */
-  mayHaveKey(key: Uint8Array): boolean;
+  /** Reads the parts of the files that `readKey` needs, without blocking the event loop. */
+  prepareKey(key: Uint8Array): Promise<void>;
   verifyRange(range: KeyRange): void;
   /** Like `verifyRange`, but also for blocks that were just verified. Call it after an error. */
   verifyAgain(range: KeyRange): void;

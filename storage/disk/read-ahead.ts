@@ -22,8 +22,6 @@ const waitMsMax = 1000;
 interface ReadAheadOptions {
   /** Reads keys on another thread. */
   readonly read: (keys: Uint8Array[]) => Promise<unknown>;
-  /** Returns false for a key whose read certainly needs no file, such as a new key. */
-  readonly needsDisk?: (key: Uint8Array) => boolean;
   /** Returns monotonic milliseconds. */
   readonly clock: () => number;
   /** Returns the number of pages that the process has read from a disk, not from a cache. */
@@ -105,17 +103,13 @@ export class ReadAhead {
     }
   }
 
-  /** Reads keys. Resolves to false if the disk is too busy for that. Never rejects. */
-  load(wanted: readonly Uint8Array[]): Promise<boolean> {
-    const keys = wanted.filter((key) => this.#options.needsDisk?.(key) ?? true);
-    if (keys.length === 0) {
-      return Promise.resolve(true);
-    }
+  /** Reads at least one key. Resolves to false if the disk is too busy for that. Never rejects. */
+  load(keys: readonly Uint8Array[]): Promise<boolean> {
     if (this.#waitingKeys >= waitingKeysMax) {
       return Promise.resolve(false);
     }
     return new Promise((done) => {
-      this.#waiting.add({ keys, done, reading: 0, servedMs: this.#options.clock() });
+      this.#waiting.add({ keys: [...keys], done, reading: 0, servedMs: this.#options.clock() });
       this.#waitingKeys += keys.length;
       this.#serve();
     });

@@ -1,4 +1,6 @@
-import { closeSync, openSync } from "node:fs";
+import { closeSync, openSync, read } from "node:fs";
+import { promisify } from "node:util";
+import { type BlockHandle, blockTrailerBytes, tablePath } from "./table-checker.ts";
 import type { HeldTable } from "./table-levels.ts";
 
 /**
@@ -6,11 +8,13 @@ import type { HeldTable } from "./table-levels.ts";
  * there is no room for another file, the one that has been open longest is closed.
  */
 export class OpenTables {
+  readonly #store: string;
   readonly #filesMax: number;
   /** By the numbers of their tables. */
   readonly #files = new Map<number, number>();
 
-  constructor(filesMax: number) {
+  constructor(store: string, filesMax: number) {
+    this.#store = store;
     this.#filesMax = filesMax;
   }
 
@@ -22,7 +26,12 @@ export class OpenTables {
       if (oldest !== undefined && this.#files.size >= this.#filesMax) {
         this.close(oldest);
       }
-      file = openSync(path, "r");
+      try {
+        file = openSync(path, "r");
+      } catch {
+        // Somebody may have deleted the second link.
+        file = openSync(tablePath(this.#store, { number }), "r");
+      }
       this.#files.set(number, file);
     }
     return file;
@@ -41,4 +50,18 @@ export class OpenTables {
       this.close(number);
     }
   }
+}
+
+const readAsync = promisify(read);
+/** Receives the bytes that are read only for the system's cache. */
+let ignored = Buffer.alloc(0);
+
+/** Reads a part of a file on another thread, so that the system caches it. */
+export async function readIntoCache(path: string, { offset, size }: BlockHandle): Promise<void> {
+  const length = size + blockTrailerBytes;
+  if (ignored.length < length) {
+    ignored = Buffer.allocUnsafeSlow(length);
+  }
+  const file = openSync(path, "r");
+  await readAsync(file, ignored, 0, length, offset).finally(() => closeSync(file));
 }

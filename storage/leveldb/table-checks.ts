@@ -2,6 +2,7 @@ import type { KeyRange } from "../disk/database.ts";
 import type { HeldTable } from "./table-levels.ts";
 import { damagedFile } from "./level-manifest.ts";
 import type { OpenTables } from "./open-tables.ts";
+import type { BlockHandle } from "./table-checker.ts";
 import { TableMap } from "./table-map.ts";
 
 /** The slots of the index and the filters in the list of times. The blocks follow. */
@@ -47,9 +48,10 @@ export class TableChecks {
     return this.#map.bytes + this.#verifiedMs.byteLength;
   }
 
-  /** Returns false if the table certainly has no record of the key. Reads no file. */
-  mayHave(key: Uint8Array, hash: number): boolean {
-    return this.#map.blockFor(key, hash) !== null;
+  /** Returns the place of the block that `read` needs, or null if it needs none. */
+  blockOf(key: Uint8Array, hash: number): BlockHandle | null {
+    const block = this.#map.blockFor(key, hash);
+    return block === null ? null : this.#map.handleOf(block);
   }
 
   /**

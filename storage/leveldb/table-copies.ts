@@ -23,16 +23,15 @@ export class TableCopies {
   constructor(store: string, limits: CopyLimits) {
     this.#store = store;
     this.#bytesMax = limits.copyBytesMax;
-    this.files = new OpenTables(limits.filesMax);
+    this.files = new OpenTables(store, limits.filesMax);
   }
 
   get bytes(): number {
     return this.#bytes;
   }
 
-  /** Returns the copy of a table if it is in memory. */
-  find(table: HeldTable): TableChecks | undefined {
-    return this.#checks.get(table.number);
+  has(table: HeldTable): boolean {
+    return this.#checks.has(table.number);
   }
 
   /** Returns the copy of a table, and reads it if necessary. Throws like `TableChecks`. */

@@ -118,6 +118,10 @@ export class TableMap {
     return true;
   }
 
+  handleOf(block: number): BlockHandle {
+    return this.#index.handleOf(block);
+  }
+
   /** Like `findInBlock`. Throws StoreFailure `corrupt` if the block is damaged. */
   valueOf(file: number, block: number, key: Uint8Array): Uint8Array | null | undefined {
     if (lastRead.map !== this || lastRead.block !== block) {

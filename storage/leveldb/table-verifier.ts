@@ -1,10 +1,12 @@
 import { closeSync, existsSync, openSync } from "node:fs";
+import { codeOf } from "../../cluster/errors.ts";
 import type { KeyRange } from "../disk/database.ts";
 import { isUnreadable, StoreFailure, storeFailure } from "../disk/failure.ts";
 import { keyAfter } from "../disk/key-ranges.ts";
 import type { LostRanges, ReadVerifier } from "../disk/lost-ranges.ts";
 import { HeldTables } from "./held-tables.ts";
 import { currentManifest, damagedFile, type LiveTable } from "./level-manifest.ts";
+import { readIntoCache } from "./open-tables.ts";
 import type { StoreDamage } from "./store-damage.ts";
 import { tablePath } from "./table-checker.ts";
 import type { CheckTime } from "./table-checks.ts";
@@ -28,6 +30,8 @@ import { VerifiedTables } from "./verified-tables.ts";
 const trustMs = 1000;
 /** Time without a read after which the copies of indexes and filters are dropped. */
 const copiesIdleMs = 60_000;
+/** The part at the end of a table that has its index and its filters, unless its rows are tiny. */
+const rootsShare = 1 / 32;
 
 /** Options of a `TableVerifier`. */
 export interface TableVerifierOptions extends CopyLimits {
@@ -54,6 +58,7 @@ export class TableVerifier implements ReadVerifier {
   #retiredKept = 0;
   /** Why copied damage could not be recorded. The links then stay, for the next start. */
   #unrecorded: Error | null = null;
+  #isClosed = false;
 
   constructor(options: TableVerifierOptions) {
     this.#options = options;
@@ -125,18 +130,34 @@ export class TableVerifier implements ReadVerifier {
   #readAfterError(table: HeldTable, key: Uint8Array, error: unknown): Uint8Array | undefined {
     this.#verify(table, { gte: key, lt: keyAfter(key) }, this.#begin(-Infinity));
     this.#verified.catchUp();
+    const isListed = this.#verified.levels.get(table.number) !== null;
+    if (isListed && codeOf(error) === "ENOENT") {
+      this.#lose(table, spanOf([table]), this.#sentence(table, "it is missing"));
+    }
     this.lost.refuseKey(key);
-    if (this.#verified.levels.get(table.number) !== null) {
+    if (isListed) {
       throw storeFailure(`reading ${table.path}`, error);
     }
     // A compaction has replaced the table, which had no second link.
     return this.readKey(key, performance.now());
   }
 
-  mayHaveKey(key: Uint8Array): boolean {
+  async prepareKey(key: Uint8Array): Promise<void> {
+    const { levels } = this.#verified;
     const hash = bloomHash(key);
-    const tables = this.#verified.levels.holding(key);
-    return tables.some((table) => this.#copies.find(table)?.mayHave(key, hash) ?? true);
+    for (const table of levels.holding(key)) {
+      if (!this.#copies.has(table)) {
+        const size = Math.ceil(rootsShare * table.bytes);
+        await readIntoCache(table.path, { offset: table.bytes - size, size });
+      }
+      const isListed = !this.#isClosed && levels.get(table.number) !== null;
+      const block = isListed
+        ? this.#copies.load(table, performance.now()).blockOf(key, hash)
+        : null;
+      if (block !== null) {
+        return readIntoCache(table.path, block);
+      }
+    }
   }
 
   verifyRange(range: KeyRange): void {
@@ -212,6 +233,7 @@ export class TableVerifier implements ReadVerifier {
     try {
       await this.idle();
     } finally {
+      this.#isClosed = true;
       this.#copies.clear();
       this.#tables.detach();
       if (this.#unrecorded === null) {

@@ -280,17 +280,19 @@ test("damage behind many deleted keys hides no key of a reverse list", async (co
   await directory.close();
 });
 
-test("a read of a key fails if its newest table is gone, and goes to no older one", async (context) => {
+test("a read of a key needs one link to its newest table, and goes to no older table", async (context) => {
   const tables = [rows("m", 8, bytes("old")), rows("m", 8, null)];
   const { directory, level, files } = await withTables(context, tables);
   // An idle verifier closes its files.
   const laterMs = performance.now() + 61_000;
   context.mock.method(performance, "now", () => laterMs);
   directory.verifier.tick();
-  rmSync(files[1]);
   rmSync(join(level.path, "held", String(Number(basename(files[1], ".ldb")))));
-  assert.throws(() => level.getSync(rowKey("m10003")), { code: "io_error" });
-  assert.ok(level.failure !== null);
+  assert.equal(level.getSync(rowKey("m10003")), undefined);
+  context.mock.method(performance, "now", () => laterMs + 61_000);
+  directory.verifier.tick();
+  rmSync(files[1]);
+  assert.throws(() => level.getSync(rowKey("m10003")), DamagedRead);
   await directory.close();
 });
 

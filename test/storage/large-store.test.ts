@@ -66,6 +66,31 @@ test("reads of stored and of missing keys write nothing", async (context) => {
   await directory.close();
 });
 
+test("reading ahead writes nothing either, and reads one block for a stored key", async (context) => {
+  const { directory, level } = await layeredStore(context);
+  const before = await compactedBytes(level);
+  directory.verifier.follow();
+  const { mock } = context.mock.method(fs, "openSync");
+  syncBuiltinESMExports();
+  context.after(syncBuiltinESMExports);
+  const asked = ["hasMany", "getMany", "iterator"].map((name) =>
+    context.mock.method(Level.prototype, name),
+  );
+  assert.ok(
+    await level.readAhead.load(Array.from({ length: 1000 }, (_, row) => keyOf(rows + row))),
+  );
+  assert.ok(mock.callCount() < 200, "few missing keys pass a filter");
+  mock.resetCalls();
+  assert.ok(await level.readAhead.load(Array.from({ length: 1000 }, (_, row) => keyOf(row))));
+  assert.equal(mock.callCount(), 1000);
+  assert.deepEqual(
+    asked.map((method) => method.mock.callCount()),
+    [0, 0, 0],
+  );
+  assert.equal((await compactedBytes(level)) - before, 0);
+  await directory.close();
+});
+
 test("puts that read their old rows write no more than blind puts", async (context) => {
   const written: number[] = [];
   for (const readsPerPut of [0, 5]) {

@@ -113,7 +113,7 @@ test("every snapshot ends in the step that opens it, and the binding opens none"
       current = result;
     } else if (name === "snapshot_close") {
       current = null;
-    } else if (["iterator_init", "db_has_many"].includes(name) !== (current !== null)) {
+    } else if ((name === "iterator_init") !== (current !== null)) {
       faults.push(name);
     } else if (current !== null && !all.includes(current)) {
       faults.push(`${name} without the snapshot`);
@@ -129,12 +129,12 @@ test("every snapshot ends in the step that opens it, and the binding opens none"
   await database.close();
   assert.deepEqual(faults, []);
   const harmless =
-    /^(batch|iterator|snapshot)_|^db_(get_sync|has_many|approximate_size|compact_range|close)$/;
+    /^(batch|iterator|snapshot)_|^db_(get_sync|approximate_size|compact_range|close)$/;
   assert.deepEqual(
     [...called].filter((name) => !harmless.test(name)),
     [],
   );
-  assert.ok(called.has("db_has_many"));
+  assert.ok(called.has("db_get_sync"));
 });
 
 test("no write begins before the last one has ended, or its flush has begun", async (context) => {
