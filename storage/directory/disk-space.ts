@@ -22,7 +22,7 @@ export interface SpaceLimits {
   readonly stateBufferBytes: number;
   /**
    * Size of the reserve file. On a full disk, LevelDB needs this much to open a store, to flush its
-   * buffer and to compact.
+   * buffer and to compact: even lists can start a compaction.
    */
   readonly reserveBytes: number;
   /** Maximum size of the log entries to keep for slow followers. */

@@ -36,12 +36,11 @@ export class TableChecks {
   readonly #files: OpenTables;
 
   /** @param name the path that messages name */
-  constructor(table: HeldTable, files: OpenTables, name: string, nowMs: number) {
+  constructor(table: HeldTable, files: OpenTables, name: string) {
     this.#name = name;
     this.#files = files;
     this.#map = new TableMap(files.open(table), table, name);
-    this.#verifiedMs = new Float64Array(firstBlockSlot + this.#map.blocks);
-    this.#verifiedMs.fill(nowMs, 0, firstBlockSlot).fill(-Infinity, firstBlockSlot);
+    this.#verifiedMs = new Float64Array(firstBlockSlot + this.#map.blocks).fill(-Infinity);
   }
 
   get bytes(): number {

@@ -35,10 +35,10 @@ export class TableCopies {
   }
 
   /** Returns the copy of a table, and reads it if necessary. Throws like `TableChecks`. */
-  load(table: HeldTable, nowMs: number): TableChecks {
+  load(table: HeldTable): TableChecks {
     let checks = this.#checks.get(table.number);
     if (checks === undefined) {
-      checks = new TableChecks(table, this.files, tablePath(this.#store, table), nowMs);
+      checks = new TableChecks(table, this.files, tablePath(this.#store, table));
       for (const number of this.#checks.keys()) {
         if (this.#bytes + checks.bytes <= this.#bytesMax) {
           break;

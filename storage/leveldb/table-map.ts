@@ -1,4 +1,5 @@
 import { readSync } from "node:fs";
+import { isDeepStrictEqual } from "node:util";
 import type { KeyRange } from "../disk/database.ts";
 import type { StoreFailure } from "../disk/failure.ts";
 import { keyAfter } from "../disk/key-ranges.ts";
@@ -46,6 +47,7 @@ export class TableMap {
   readonly #filters: Buffer;
   readonly #filterListAt: number;
   readonly #filterPartBits: number;
+  readonly #metaAt: BlockHandle;
   readonly #indexAt: BlockHandle;
   readonly #filtersAt: BlockHandle;
   /** Number of data blocks. */
@@ -72,6 +74,7 @@ export class TableMap {
     this.#table = table;
     this.#path = path;
     this.#malformed = malformed;
+    this.#metaAt = meta;
     this.#indexAt = index;
     this.#filtersAt = filters;
     this.#index = new TableIndex(load(index), malformed);
@@ -185,9 +188,14 @@ export class TableMap {
     }
   }
 
-  /** Returns whether the file still has the index of this copy. */
+  /** Returns whether the file still leads to the index of this copy. Throws for a bad footer. */
   isIndexIntact(file: number): boolean {
-    return isIntact(file, this.#indexAt);
+    const footer = read(file, this.#table.bytes - footerBytes, footerBytes);
+    const roots = [this.#metaAt, this.#indexAt];
+    return (
+      isDeepStrictEqual(rootsOf(footer, this.#path), roots) &&
+      roots.every((root) => isIntact(file, root))
+    );
   }
 
   areFiltersIntact(file: number): boolean {

@@ -115,7 +115,7 @@ export class TableVerifier implements ReadVerifier {
     const hash = bloomHash(key);
     for (const table of this.#verified.levels.holding(key)) {
       try {
-        const value = this.#copies.load(table, nowMs).read(table, key, hash);
+        const value = this.#copies.load(table).read(table, key, hash);
         if (value !== undefined) {
           return value ?? undefined;
         }
@@ -151,9 +151,7 @@ export class TableVerifier implements ReadVerifier {
         await readIntoCache(table.path, { offset: table.bytes - size, size });
       }
       const isListed = !this.#isClosed && levels.get(table.number) !== null;
-      const block = isListed
-        ? this.#copies.load(table, performance.now()).blockOf(key, hash)
-        : null;
+      const block = isListed ? this.#copies.load(table).blockOf(key, hash) : null;
       if (block !== null) {
         return readIntoCache(table.path, block);
       }
@@ -199,8 +197,7 @@ export class TableVerifier implements ReadVerifier {
   /** An iterator reads the newest tables, which are only as good as the inputs that made them. */
   #verifyRange(range: KeyRange, time: CheckTime): void {
     const { levels } = this.#tables;
-    const verified = this.#verified.waiting === 0 ? [] : this.#verified.levels.around(range);
-    const inputs = verified.filter(({ number }) => levels.get(number) === null);
+    const inputs = this.#verified.inputsAround(range);
     const retired = this.#retired.filter((table) => mayHaveKeys(table, range));
     for (const table of [...levels.around(range), ...inputs, ...retired]) {
       this.#verify(table, range, time);
@@ -245,7 +242,7 @@ export class TableVerifier implements ReadVerifier {
   /** Verifies the parts of a table that the read of a range needs. */
   #verify(table: HeldTable, range: KeyRange, time: CheckTime): void {
     try {
-      for (const { gte, lt } of this.#copies.load(table, time.nowMs).ofRange(table, range, time)) {
+      for (const { gte, lt } of this.#copies.load(table).ofRange(table, range, time)) {
         const reach = this.#tables.levels.reachOf(table);
         const keys = { gte: gte ?? reach.gte, lt: lt ?? reach.lt };
         this.#lose(table, keys, this.#sentence(table, "wrong checksum in a block"));
@@ -287,7 +284,7 @@ export class TableVerifier implements ReadVerifier {
   *#verifyInputs(inputs: readonly HeldTable[]): Generator<void> {
     for (const table of inputs) {
       try {
-        yield* this.#copies.load(table, performance.now()).ofAll(table);
+        yield* this.#copies.load(table).ofAll(table);
       } catch (error) {
         // Without a second link, the file may be gone. That is no damage.
         this.#copied(inputs, this.#damageIn(table, error));

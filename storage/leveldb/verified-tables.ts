@@ -1,5 +1,6 @@
 import { setImmediate as nextPass } from "node:timers/promises";
-import { type HeldTable, TableLevels } from "./table-levels.ts";
+import type { KeyRange } from "../disk/database.ts";
+import { type HeldTable, mayHaveKeys, TableLevels } from "./table-levels.ts";
 
 /*
  * A compaction verifies nothing, and gives its output valid checksums. So keys are read from its
@@ -39,7 +40,7 @@ export class VerifiedTables {
   readonly #checks: InputChecks;
   readonly #waiting: Waiting[] = [];
   #firstLog = 0;
-  #working: Promise<void> | null = null;
+  #isWorking = false;
   #released: Promise<unknown> = Promise.resolve();
 
   constructor(checks: InputChecks) {
@@ -53,9 +54,18 @@ export class VerifiedTables {
 
   /** Number of flushes and compactions that wait. */
   get waiting(): number {
-    return this.#waiting.length === 0
-      ? 0
-      : this.#waiting.filter(({ change }) => !change.isMove).length;
+    return this.#waiting.filter(({ change }) => !change.isMove).length;
+  }
+
+  /** Returns the unverified inputs that have or adjoin keys of a range. */
+  inputsAround(range: KeyRange): readonly HeldTable[] {
+    if (this.#waiting.length === 0) {
+      return [];
+    }
+    const near = new Set(this.levels.around(range).map(({ number }) => number));
+    return this.#waiting
+      .flatMap(({ change }) => change.inputs)
+      .filter((table) => near.has(table.number) || mayHaveKeys(table, range));
   }
 
   /** Call with each record of the manifest, in their order. */
@@ -74,7 +84,9 @@ export class VerifiedTables {
     while (this.waiting > waitingMax) {
       this.#step();
     }
-    this.#working ??= this.#work();
+    if (!this.#isWorking) {
+      void this.#work();
+    }
   }
 
   /** Verifies all that waits, and blocks the event loop meanwhile. */
@@ -84,18 +96,22 @@ export class VerifiedTables {
     }
   }
 
-  /** Resolves when nothing waits, and the space of all inputs is free. */
+  /** Resolves when the compactions so far are verified, and the space of their inputs is free. */
   async idle(): Promise<void> {
-    await this.#working;
+    const last = this.#waiting.at(-1);
+    while (last !== undefined && this.#waiting.includes(last)) {
+      await nextPass();
+    }
     await this.#released;
   }
 
   async #work(): Promise<void> {
+    this.#isWorking = true;
     do {
       await nextPass();
       this.#step();
     } while (this.#waiting.length > 0);
-    this.#working = null;
+    this.#isWorking = false;
   }
 
   #step(): void {

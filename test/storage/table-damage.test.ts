@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { test, type TestContext } from "node:test";
 import { NodeId } from "../../cluster/types.ts";
 import { DataDirectory } from "../../storage/directory/data-directory.ts";
-import { tablePath } from "../../storage/leveldb/table-checker.ts";
+import { footerBytes, tablePath } from "../../storage/leveldb/table-checker.ts";
 import { type Database, type KeyRange, pairsOf } from "../../storage/disk/database.ts";
 import { DamagedRead } from "../../storage/disk/lost-ranges.ts";
 import { Prng } from "../support/prng.ts";
@@ -243,6 +243,18 @@ test("a filter that is damaged after its first use hides no key", async (context
         assert.equal(found && hex(found), wanted && hex(wanted));
       });
     }
+    await directory.close();
+  }
+});
+
+test("a footer that is damaged after the table's first use spoils no list and no compaction", async (context) => {
+  for (const read of [(level) => keysIn(level, all), (level) => level.tables.compact()]) {
+    const { directory, level, path } = await twoTables(context);
+    assert.ok(level.getSync(keyOf(0)) !== undefined);
+    // LevelDB reads the footer whenever it opens the table.
+    await flip(path, (await readFile(path)).length - footerBytes + 3);
+    await unlessDamaged(() => read(level));
+    assert.throws(() => level.getSync(keyOf(0)), DamagedRead);
     await directory.close();
   }
 });
