@@ -29,6 +29,11 @@ export interface Database {
    * deleted keys.
    */
   iterate(range: KeyRange, options?: IterateOptions): DatabaseIterator;
+  /**
+   * Returns true only if `getSync` would find nothing. It never waits for a disk, and so misses
+   * some such keys. Absent if reads never wait for a disk.
+   */
+  lacks?(key: Uint8Array): boolean;
   /** Prepares calls of `getSync`. Absent if reads never wait for a disk. */
   readonly readAhead?: DatabaseAhead | undefined;
   batch(): DatabaseBatch;

@@ -71,6 +71,13 @@ export class KeyReads {
     return verifier.readKey(key, nowMs);
   }
 
+  /** Returns true if the key is certainly missing, and the memory suffices to tell. */
+  lacks(key: Uint8Array): boolean {
+    const hash = hashOfKey(key);
+    const isKnown = this.#isBuffered(hash) || this.#unfiled?.has(hash) === true;
+    return !isKnown && this.#verifier.lacksKey(key);
+  }
+
   /** Brings the blocks that `get` would read for these keys into the system's cache. */
   async prepare(keys: readonly Uint8Array[]): Promise<void> {
     for (const key of keys.filter((each) => !this.#isBuffered(hashOfKey(each)))) {

@@ -171,6 +171,10 @@ export class LevelDatabase implements Database {
     }
   }
 
+  lacks(key: Uint8Array): boolean {
+    return this.#reads?.lacks(key) ?? false;
+  }
+
   suspect(key: Uint8Array): void {
     this.#verifier?.verifyAgain({ gte: key, lt: keyAfter(key) });
   }

@@ -75,6 +75,8 @@ export interface ReadVerifier {
    * @param nowMs the time of `performance.now`
    */
   readKey(key: Uint8Array, nowMs: number): Uint8Array | undefined;
+  /** Returns true if the filters in memory show that no table has the key. */
+  lacksKey(key: Uint8Array): boolean;
   /** Reads the parts of the files that `readKey` needs, without blocking the event loop. */
   prepareKey(key: Uint8Array): Promise<void>;
   verifyRange(range: KeyRange): void;

@@ -30,8 +30,9 @@ export class TableCopies {
     return this.#bytes;
   }
 
-  has(table: HeldTable): boolean {
-    return this.#checks.has(table.number);
+  /** Returns the copy of a table if it is in memory. */
+  find(table: HeldTable): TableChecks | undefined {
+    return this.#checks.get(table.number);
   }
 
   /** Returns the copy of a table, and reads it if necessary. Throws like `TableChecks`. */

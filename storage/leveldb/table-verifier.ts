@@ -142,11 +142,19 @@ export class TableVerifier implements ReadVerifier {
     return this.readKey(key, performance.now());
   }
 
+  lacksKey(key: Uint8Array): boolean {
+    this.#usedMs = performance.now();
+    const hash = bloomHash(key);
+    const lacks = (table: HeldTable): boolean =>
+      this.#copies.find(table)?.blockOf(key, hash) === null;
+    return this.lost.all.length === 0 && this.#verified.levels.holding(key).every(lacks);
+  }
+
   async prepareKey(key: Uint8Array): Promise<void> {
     const { levels } = this.#verified;
     const hash = bloomHash(key);
     for (const table of levels.holding(key)) {
-      if (!this.#copies.has(table)) {
+      if (this.#copies.find(table) === undefined) {
         const size = Math.ceil(rootsShare * table.bytes);
         await readIntoCache(table.path, { offset: table.bytes - size, size });
       }

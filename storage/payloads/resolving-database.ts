@@ -56,6 +56,10 @@ export abstract class ResolvingDatabase implements Database {
     return this.resolve(stub);
   }
 
+  lacks(key: Uint8Array): boolean {
+    return this.inner.lacks?.(key) ?? false;
+  }
+
   /** Returns the whole record of a stub. */
   protected resolve(stub: Stub): Uint8Array {
     const { record, reads } = expandStub(stub);

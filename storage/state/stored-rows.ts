@@ -49,9 +49,17 @@ export class StoredRows {
       : stored.rest.length + stored.tail.length;
   }
 
-  /** Returns whether `get` would answer without the database. */
+  /** Returns whether `get` would answer without the disk. */
   isInMemory(key: Uint8Array): boolean {
-    return this.#cache?.has(key) === true;
+    if (this.#cache?.has(key) === true) {
+      return true;
+    }
+    const isMissing = this.#database.lacks?.(key) === true;
+    if (isMissing) {
+      // The read that follows need not search again.
+      this.#cacheOf(key)?.loaded(key, null);
+    }
+    return isMissing;
   }
 
   /** Must be called for each row of the overlay when it is on disk. */

@@ -91,6 +91,15 @@ test("reading ahead writes nothing either, and reads one block for a stored key"
   await directory.close();
 });
 
+test("nearly all new keys are known to be missing without a file", async (context) => {
+  const { directory, level } = await layeredStore(context);
+  const keys = Array.from({ length: 2 * rows }, (_, row) => keyOf(row));
+  keys.forEach((key) => level.getSync(key));
+  assert.equal(keys.slice(0, rows).filter((key) => directory.database.lacks(key)).length, 0);
+  assert.ok(keys.slice(rows).filter((key) => directory.database.lacks(key)).length > 0.9 * rows);
+  await directory.close();
+});
+
 test("puts that read their old rows write no more than blind puts", async (context) => {
   const written: number[] = [];
   for (const readsPerPut of [0, 5]) {

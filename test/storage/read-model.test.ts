@@ -141,7 +141,7 @@ class Subject {
     const [[first, firstValue]] = puts;
     const gte = keyOf(first);
     const iterator = this.#level.iterate({ gte, lt: Buffer.concat([gte, Buffer.of(0)]) });
-    const found = puts.map(([index]) => this.#level.getSync(keyOf(index)));
+    const found = puts.map(([index]) => this.#read(index));
     const [pair] = await iterator.next(1);
     await iterator.close();
     let hasEffect = isSame(pair?.[1], firstValue);
@@ -153,8 +153,13 @@ class Subject {
 
   #check(indexes: readonly number[]): void {
     for (const index of indexes) {
-      this.#compare(index, this.#level.getSync(keyOf(index)), this.#model.get(index));
+      this.#compare(index, this.#read(index), this.#model.get(index));
     }
+  }
+
+  #read(index: number): Uint8Array | undefined {
+    const key = keyOf(index);
+    return index % 5 === 0 && this.#level.lacks(key) ? undefined : this.#level.getSync(key);
   }
 
   #compare(index: number, found?: Uint8Array, expected?: Uint8Array): void {
