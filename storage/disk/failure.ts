@@ -52,8 +52,12 @@ export function storeFailure(doing: string, error: unknown): StoreFailure {
   }
   const detail = describe(error);
   const code = classify(detail);
-  return new StoreFailure(code, `${doing} failed: ${advice[code]} (${detail})`, error);
+  const next = /Too many open files/i.test(detail) ? filesAdvice : advice[code];
+  return new StoreFailure(code, `${doing} failed: ${next} (${detail})`, error);
 }
+
+const filesAdvice =
+  "the process cannot open another file; raise its limit: see docs/limits.md#open-files";
 
 /**
  * Returns whether an error says that the disk has lost the content of one file. Errors of the

@@ -10,7 +10,7 @@ import { dataRecords, namespaceRecords } from "../../storage/backup/shards/shard
 import type { ShardRecords } from "../../storage/backup/shards/shard-records.ts";
 import { DataDirectory } from "../../storage/directory/data-directory.ts";
 import { type Database, type KeyRange, pairsOf } from "../../storage/disk/database.ts";
-import { StoreFailure } from "../../storage/disk/failure.ts";
+import { StoreFailure, storeFailure } from "../../storage/disk/failure.ts";
 import { allKeys } from "../../storage/disk/key-ranges.ts";
 import { endKey } from "../../storage/disk/keys.ts";
 import { LevelDatabase } from "../../storage/disk/level-database.ts";
@@ -352,4 +352,10 @@ test("the end of a store has a table of its own, whose damage costs nothing", as
   assert.deepEqual([repaired.damage.keys, repaired.damage.lost.all], [[], []]);
   assert.ok(repaired.levels.state.getSync(endKey) !== undefined);
   await repaired.close();
+});
+
+test("a lack of file descriptors is not blamed on the disk", () => {
+  for (const text of ["EMFILE: too many open files", "IO error: 7.ldb: Too many open files"]) {
+    assert.match(storeFailure("reading", new Error(text)).message, /raise its limit/);
+  }
 });
