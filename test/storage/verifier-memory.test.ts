@@ -58,8 +58,8 @@ test("the verifier stays within its memory, which suffices for the size in the m
   const bytes = await state.sizeOf({ gte: keyOf(0), lt: keyOf(rows) });
   await directory.close();
 
-  // The store and the budget are a scale model of 6 GB and 1 GiB.
-  const { verifierBytes } = planMemory((2 ** 30 * bytes) / 6e9);
+  // The store and the budget are a scale model of 7.5 GB and 1 GiB.
+  const { verifierBytes } = planMemory((2 ** 30 * bytes) / 7.5e9);
   const needed = await copyBytesWith(Infinity);
   assert.ok(needed <= verifierBytes, `${needed} of ${verifierBytes}`);
   assert.ok((await copyBytesWith(needed / 2)) <= needed / 2);
