@@ -259,7 +259,7 @@ export class LevelDatabase implements Database {
     }
   }
 
-  /** Returns 0 if the key cannot be read. Only a read that needs the value stops the database. */
+  /** Returns 0 if the key cannot be read. Unlike `getSync`, it never stops the database. */
   #lengthOf(key: Uint8Array): number {
     try {
       const value =

@@ -17,7 +17,7 @@ const timeoutMs = 3000;
 /** The last check reads this many random keys, and as many overwritten ones. */
 const sampleKeys = 1000;
 
-/** What is known of a key. Version 0 is the loaded value. */
+/** The known state of a key. Version 0 is the loaded value. */
 interface Known {
   /** The latest version that was acknowledged or read. */
   readonly version: number;

@@ -52,9 +52,7 @@ export const procedures: readonly Procedure[] = [
   {
     name: "shards-add",
     appliesTo: ({ namespace }) => namespace === null,
-    run: async (subject) => {
-      await flotilla(subject, ["shards", "add", "1"]);
-    },
+    run: (subject) => flotilla(subject, ["shards", "add", "1"]),
   },
   { name: "delete", deletesKeys: true, run: deleteSixteenth },
 ];

@@ -123,7 +123,7 @@ interface Round {
   readonly costs: DeadlineCosts;
   /** Returns how many more commands the round may take. */
   readonly commandsLeft: () => number;
-  /** What is left of the share of the kind that has its turn. */
+  /** The unused share of the kind of deadline that is being served. */
   readonly left: { commands: number; wakes: number; bytes: number; writes: number };
   readonly expirations: Uint8Array[];
   readonly plain: Checkpoint[];
