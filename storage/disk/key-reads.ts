@@ -9,8 +9,9 @@ import type { ReadVerifier } from "./lost-ranges.ts";
 /*
  * LevelDB's `Get` verifies no checksum, and it compacts a table that about a hundred reads have
  * passed on their way to a deeper one. Random reads would so rewrite the whole store. Therefore
- * `Get` is only asked for keys in LevelDB's write buffers, where it looks at no table. The verifier
- * reads all other keys from the tables. (Iterators count only as one such read for each MiB.)
+ * `Get` is only asked for keys in LevelDB's write buffers, where it looks at no table, and for
+ * those of the write in progress. The verifier reads all other keys from the tables. (Iterators
+ * count only as one such read for each MiB.)
  *
  * A read never returns an old row, for the reason for which LevelDB survives a crash: the manifest
  * names a first log, and each write is in the manifest's tables or in a log from that one on.
