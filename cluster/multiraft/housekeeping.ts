@@ -77,6 +77,9 @@ export class Housekeeping {
     const { raft, reads } = replica;
     const { limits, clock } = this.#host.options;
     replica.applyCommitted();
+    if (raft.leader === null) {
+      this.#host.elections.allowForSyncs(replica);
+    }
     raft.tick(elapsedTicks);
     replica.proposals.refuseOverdue(clock(), limits.heavyPatienceMs);
     reads.release();
@@ -113,11 +116,12 @@ export class Housekeeping {
    * lead. (etcd issue 13527 describes the problem.)
    */
   #handOverIfDiskFails(): void {
-    const { options, turn, handOvers } = this.#host;
-    const { clock, limits, space } = options;
-    if (turn.writeAgeMs(clock()) > limits.stuckWriteMs) {
-      handOvers.all();
-    } else if (space() !== "ok") {
+    const { options, syncs, handOvers } = this.#host;
+    const { waitingMs } = syncs;
+    if (waitingMs >= options.limits.stuckWriteMs) {
+      handOvers.toFasterDisks(waitingMs);
+    }
+    if (options.space() !== "ok") {
       handOvers.toFreeDisks();
     }
   }

@@ -80,6 +80,7 @@ export class PeerInbox {
     peers.recordFrame(from, silence.now);
     peers.recordEpoch(from, frame.epoch);
     peers.recordDiskSpace(from, frame.isDiskLow);
+    peers.recordSyncTime(from, frame.syncMs ?? 0);
     keeper.heard(frame.needsLongLog);
     if (frame.isStopping && peers.markStopping(from)) {
       handOvers.cancel(from);

@@ -221,6 +221,7 @@ export class MultiRaft {
       () => waitMsOf(loadOf(nodeId)),
       () => transport.status(),
     );
+    this.#parts.syncs.tick(elapsedTicks);
     turn.outbox.confirmedMs = this.freshness.tick();
     digests.tick(elapsedTicks);
     housekeeping.tick(elapsedTicks);

@@ -20,6 +20,7 @@ import { PeerView } from "./peers/peer-view.ts";
 import { Peers } from "./peers/peers.ts";
 import { QuietLinks } from "./peers/quiet-links.ts";
 import { SilentPeers } from "./peers/silent-peers.ts";
+import { SyncTimes } from "./peers/sync-times.ts";
 import { Freshness } from "./reads/freshness.ts";
 import { NarrowRounds } from "./reads/narrow-rounds.ts";
 import type { Replica } from "./replica/replica.ts";
@@ -38,15 +39,18 @@ export interface GroupParts extends InboxHost, HousekeepingHost {
 
 /** The parts that are built first, because all others use them. */
 type BaseParts = GroupsHost &
-  Pick<GroupParts, "byShard" | "turn" | "hosted" | "silence" | "idleGroups" | "elections">;
+  Pick<GroupParts, "byShard" | "turn" | "hosted" | "silence" | "idleGroups" | "elections"> &
+  Pick<GroupParts, "distances" | "peerView">;
 
 /** Builds the parts of a `MultiRaft`. */
 export function buildGroupParts(options: MultiRaftOptions, state: GroupsState): GroupParts {
   const byShard = new Map<ShardId, Replica>();
+  const syncs = new SyncTimes(options.limits.tickMs);
   // Turns and replicas call back into parts that are built later, but only after the start.
   const turn: TurnLoop = new TurnLoop({
     options,
     state,
+    syncs,
     replica: (shard) => byShard.get(shard) ?? null,
     created: (replicas) => hosted.written(replicas),
     sendSnapshot: (replica, to) => parts.snapshots.send(replica, to),
@@ -68,6 +72,7 @@ export function buildGroupParts(options: MultiRaftOptions, state: GroupsState): 
     options,
     state,
     peers: new Peers(),
+    syncs,
     replica: (shard) => byShard.get(shard) ?? null,
     replicas: () => byShard.values(),
     desired: (replica) => {
@@ -78,8 +83,11 @@ export function buildGroupParts(options: MultiRaftOptions, state: GroupsState): 
   };
   const silence = new SilentPeers(host);
   const idleGroups = new IdleGroups(host, silence);
-  const elections = new Elections(host, idleGroups);
-  const base = { ...host, byShard, turn, hosted, silence, idleGroups, elections };
+  const distances = new Distances();
+  const peerView = new PeerView(host, silence, distances);
+  const elections = new Elections(host, peerView, idleGroups);
+  const first = { byShard, turn, hosted, silence, distances, peerView, idleGroups, elections };
+  const base = { ...host, ...first };
   const links = partsForLinks(base);
   const all = { ...base, ...links, ...partsForLogs(base), ...partsForMembers(base, links) };
   const parts: GroupParts = {
@@ -112,12 +120,9 @@ function partsForLinks(base: BaseParts) {
       turn.schedule();
     },
   });
-  const distances = new Distances();
   return {
     links,
     heartbeats,
-    distances,
-    peerView: new PeerView(base, silence, distances),
     forwarding: new Forwarding(turn, links, options.transport),
     freshness: new Freshness(options, base.byShard),
     narrowRounds: new NarrowRounds(base),
@@ -151,8 +156,8 @@ function partsForLogs(base: BaseParts) {
 }
 
 function partsForMembers(base: BaseParts, links: ReturnType<typeof partsForLinks>) {
-  const { heartbeats, peerView } = links;
-  const { turn, hosted, idleGroups } = base;
+  const { heartbeats } = links;
+  const { turn, hosted, peerView, idleGroups } = base;
   const handOvers = new HandOvers(base, (replica) => idleGroups.resumeTicks(replica));
   return {
     handOvers,

@@ -41,6 +41,7 @@ export function becomePreCandidate(core: Core): void {
   abandonReads(core);
   const role: PreCandidate = { type: "preCandidate", votes: new Map([[core.id, true]]) };
   core.role = role;
+  core.election.awaitsVotes = false;
   armElectionTimer(core);
   const { lastIndex, lastTerm } = core.log;
   for (const to of core.peers) {

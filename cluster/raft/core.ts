@@ -57,6 +57,8 @@ export interface Core {
   /** Number of ticks to wait after a pause before this replica may start an election. */
   ticksToHold: number;
   electionPriorityDelayTicks: number;
+  /** Time that the voters need to write their votes. */
+  voteTicks: number;
   readonly election: ElectionTimer;
   readonly contact: LeaderContact;
   /** Number for the next read that this replica forwards to the leader. */
@@ -92,6 +94,11 @@ export interface ElectionTimer {
    * added then.
    */
   isFast: boolean;
+  /**
+   * Whether this replica has entered a term whose votes may still be on their way to the disks.
+   * `voteTicks` are then added, because a new term would make these votes worthless.
+   */
+  awaitsVotes: boolean;
 }
 
 /**
@@ -147,7 +154,8 @@ export function createCore(options: RaftOptions, restored: RestoredState): Core 
     clock: 0,
     ticksToHold: 0,
     electionPriorityDelayTicks: options.electionPriorityDelayTicks,
-    election: { elapsed: 0, timeout: 0, isFast: false },
+    voteTicks: 0,
+    election: { elapsed: 0, timeout: 0, isFast: false, awaitsVotes: false },
     // Before a restart, this replica may have confirmed the lease of a leader. That is not stored,
     // so the replica always refuses votes for `electionTicks` after a restart (R12).
     contact: {
@@ -231,6 +239,7 @@ export function raiseTerm(core: Core, term: Term): void {
     core.term = term;
     core.vote = null;
     core.promises = [];
+    core.election.awaitsVotes = true;
     core.contact.leaseRound &&= 0;
   }
 }
@@ -276,6 +285,7 @@ export function hearLeader(core: Core, leader: NodeId): void {
   contact.leader = leader;
   contact.ticks = 0;
   core.election.elapsed = 0;
+  core.election.awaitsVotes = false;
   if (contact.isGone) {
     contact.isGone = false;
     armElectionTimer(core);

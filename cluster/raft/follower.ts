@@ -27,7 +27,8 @@ export function tickElection(core: Core, ticks: number): void {
   if (role.type === "follower") {
     expireReads(core, role);
   }
-  const timeout = election.timeout + (election.isFast ? 0 : core.electionPriorityDelayTicks);
+  const priorityTicks = election.isFast ? 0 : core.electionPriorityDelayTicks;
+  const timeout = election.timeout + priorityTicks + (election.awaitsVotes ? core.voteTicks : 0);
   if (election.elapsed >= timeout && core.ticksToHold === 0) {
     becomePreCandidate(core);
   }

@@ -65,6 +65,7 @@ export function becomeLeader(core: Core): void {
     isDirty: true,
   };
   core.role = leader;
+  core.election.awaitsVotes = false;
   appendEntry(core, leader, "noop", noPayload);
 }
 

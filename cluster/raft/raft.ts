@@ -533,6 +533,12 @@ export class Raft {
     this.#core.electionPriorityDelayTicks = delayTicks;
   }
 
+  /** Sets the time that the voters need to write their votes. An election gets that much more. */
+  setVoteTicks(ticks: number): void {
+    assert(ticks >= 0, "a delay must not be negative");
+    this.#core.voteTicks = ticks;
+  }
+
   /** Returns a copy of the state for operators and metrics. It is too slow for every request. */
   status(): Status {
     return describe(this.#core);

@@ -64,6 +64,7 @@ interface WireFrame extends Pick<
   readonly suspects: readonly string[];
   readonly turn: Uint64;
   readonly unconfirmedMs: number;
+  readonly syncMs: number;
 }
 
 interface WireRequest extends Omit<ForwardRequest, "id" | "kind" | "epoch"> {
@@ -158,6 +159,7 @@ export function decodeFrame(bytes: Buffer, route: MessageRoute): StreamMessage {
     needsLongLog: wire.needsLongLog,
     sentMs: toMilliseconds(wire.sentMs),
     echoMs: toMilliseconds(wire.echoMs),
+    ...(wire.syncMs > 0 && { syncMs: wire.syncMs }),
     ...(wire.mayPause && { mayPause: true }),
     ...(wire.suspects.length > 0 && { suspects: wire.suspects.map(toNodeId) }),
   };

@@ -71,6 +71,11 @@ export function routedTo(
  * request's remaining time, so that the other half remains for another attempt.
  */
 const attemptMs = 1000;
+/**
+ * A write can wait for a sync of the leader, and then for two of a follower. It is not repeated
+ * before this many have passed, because the copy would wait as long again.
+ */
+const attemptSyncs = 4;
 
 /** Sends a request once: to the replica on this node, or to another node. */
 export class AttemptSender {
@@ -273,7 +278,7 @@ export class AttemptSender {
     payload: Uint8Array,
     count?: number,
   ): Promise<AttemptOutcome<Uint8Array> & { readonly stalenessMs?: number | undefined }> {
-    const { forwarder, multiRaft, clock, work, tracing } = this.#options;
+    const { forwarder, multiRaft, majorities, clock, work, tracing } = this.#options;
     const { shard, context } = routed;
     const startedMs = clock();
     const leftMs = Math.ceil(context.deadlineMs - startedMs);
@@ -289,7 +294,9 @@ export class AttemptSender {
     const span = tracing?.begin("forward", "client", context.trace) ?? null;
     span?.set({ shard, peer: to });
     const trace = span?.traceparent ?? context.trace;
-    const timeoutMs = Math.min(leftMs, Math.max(attemptMs, leftMs / 2));
+    const syncMs =
+      kind === "write" ? multiRaft.peers.majoritySyncMs(to, majorities.votersOf(shard)) : 0;
+    const timeoutMs = Math.min(leftMs, Math.max(attemptMs, leftMs / 2, attemptSyncs * syncMs));
     const epoch = this.#options.epoch();
     const client = this.#options.rights.describe(context.principal);
     const call = { shard, kind, epoch, payload, timeoutMs, trace, client };

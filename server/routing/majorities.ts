@@ -120,6 +120,11 @@ export class Majorities {
           .reduce((found, next) => (found.length > 0 ? found : next));
   }
 
+  /** Returns the voters of a shard according to the cluster map. */
+  votersOf(shard: ShardId): readonly NodeId[] {
+    return this.#voters.get(shard) ?? none;
+  }
+
   /** Returns the voters of a shard that wait with old copies of their data directories. */
   oldCopies(shard: ShardId): readonly NodeId[] {
     return (this.#voters.get(shard) ?? none).filter(this.isOldCopy).sort();

@@ -83,6 +83,7 @@ export function fullFrame(from: NodeId, to: NodeId): Frame {
     epoch: 3,
     isStopping: true,
     ...{ isDiskLow: true, needsLongLog: true, mayPause: true, suspects: [NodeId("n3")] },
+    syncMs: 1300,
     sentMs: 0.25,
     echoMs: 1e9,
   };

@@ -58,6 +58,8 @@ export interface MultiRaftEvents {
    * @param roundTripMs round trip to the farthest node
    */
   onElectionDelay?: (delayMs: number, roundTripMs: number) => void;
+  /** Called when this node has started hand-overs because a write has waited for its disk. */
+  onStuckWrite?: (waitingMs: number, shards: readonly ShardId[]) => void;
   /** Called when this node has started to hand over its leadership of the shard. */
   onHandOver?: (shard: ShardId, reason: HandOverReason) => void;
 }

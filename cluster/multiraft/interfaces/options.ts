@@ -129,7 +129,7 @@ export interface MultiRaftLimits extends ProposalLimits {
   readonly snapshotChunkBytes: number;
   /** Maximum number of snapshots that this node sends at the same time. */
   readonly snapshotSendsMax: number;
-  /** Duration of a write to disk after which the node hands over its leadership of all groups. */
+  /** Duration of a write after which the node hands over its groups to nodes with faster disks. */
   readonly stuckWriteMs: number;
   /** Number of ticks without work after which a leader makes its group idle. */
   readonly quiesceTicks: number;

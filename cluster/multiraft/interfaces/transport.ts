@@ -249,6 +249,11 @@ export interface Frame {
   /** Whether the sender's disk is nearly full. */
   readonly isDiskLow: boolean;
   /**
+   * Time that a synced write of the sender may take; see peers/sync-times.ts. Omitted if its disk
+   * is fast, and by releases up to 0.7.0.
+   */
+  readonly syncMs?: number;
+  /**
    * Whether the sender leads a member that lacks compacted entries. The receiver then keeps its
    * long log, because it may become the next leader of that member.
    */

@@ -1,6 +1,7 @@
 import type { NodeId } from "../../types.ts";
 import type { DesiredReplicas } from "../interfaces/desired-replicas.ts";
 import type { GroupsHost } from "../peers/groups-host.ts";
+import type { PeerView } from "../peers/peer-view.ts";
 import type { Replica } from "../replica/replica.ts";
 import type { IdleGroups } from "./idle-groups.ts";
 
@@ -10,12 +11,14 @@ import type { IdleGroups } from "./idle-groups.ts";
  */
 export class Elections {
   readonly #host: GroupsHost;
+  readonly #peerView: PeerView;
   readonly #idleGroups: IdleGroups;
   /** Round trip on which the current election timeouts are based, in ticks. */
   #roundTripTicks = 0;
 
-  constructor(host: GroupsHost, idleGroups: IdleGroups) {
+  constructor(host: GroupsHost, peerView: PeerView, idleGroups: IdleGroups) {
     this.#host = host;
+    this.#peerView = peerView;
     this.#idleGroups = idleGroups;
   }
 
@@ -43,6 +46,12 @@ export class Elections {
       const delayMs = electionDelay(0, ticks) * tickMs;
       options.events.onElectionDelay?.(delayMs, peers.farthestMs);
     }
+  }
+
+  /** Gives the elections of a replica the time to write their votes. */
+  allowForSyncs({ raft }: Replica): void {
+    const syncMs = this.#peerView.majoritySyncMs(raft.id, raft.configuration.voters);
+    raft.setVoteTicks((syncsPerElection * syncMs) / this.#host.options.limits.tickMs);
   }
 
   #electionOrder(replica: Replica): readonly NodeId[] {
@@ -102,6 +111,9 @@ export function roundTripTicks(current: number, measuredTicks: number, max: numb
   const isClose = Math.abs(measuredTicks - current) < 0.75;
   return isClose ? current : Math.min(max, Math.round(measuredTicks));
 }
+
+/** The candidate writes its vote, and then the voters do. Each may wait for an earlier write. */
+const syncsPerElection = 4;
 
 /** An election takes two round trips: one for the pre-votes, and one for the votes. */
 const roundTripsPerElection = 2;

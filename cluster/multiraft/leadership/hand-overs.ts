@@ -29,6 +29,12 @@ const chosenHandOversMax = 3;
 const lagChecks = 3;
 
 /**
+ * A stuck write must have taken this many times as long as the writes of a successor. Its election
+ * and its first entry need three syncs, during which the group serves nobody.
+ */
+const fasterFactor = 4;
+
+/**
  * Hands leaderships of this node to other nodes: when distances or loads require it, when this node
  * is being drained, when it stops, and when its disk hangs.
  */
@@ -139,7 +145,7 @@ export class HandOvers {
   }
 
   #groupOf(replica: Replica): LedGroup {
-    const successors = (): readonly NodeId[] => this.#successors(replica);
+    const successors = (): readonly NodeId[] => this.#successors(replica).filter(this.#keepsUp);
     return {
       shard: replica.shard,
       requests: replica.requests,
@@ -149,6 +155,10 @@ export class HandOvers {
       },
     };
   }
+
+  /** Returns whether the writes of a peer are not stuck. Otherwise it may give a group back. */
+  readonly #keepsUp = (id: NodeId): boolean =>
+    this.#host.peers.syncMs(id) < this.#host.options.limits.stuckWriteMs;
 
   readonly #zoneRankOf = (id: NodeId): number => {
     const rank = this.#leaderZones.findIndex(({ nodes }) => nodes.includes(id));
@@ -216,6 +226,26 @@ export class HandOvers {
   }
 
   /**
+   * Hands over the groups for which a follower has a much faster disk. If all disks are slow, this
+   * node keeps its groups, and goes on answering reads.
+   *
+   * @param waitingMs time for which a write of this node has been waiting
+   */
+  toFasterDisks(waitingMs: number): void {
+    const { peers, options } = this.#host;
+    const isFaster = (id: NodeId): boolean => fasterFactor * peers.syncMs(id) <= waitingMs;
+    const left = this.#led().filter(
+      (replica) => replica.raft.status().transferTarget === null && this.#leave(replica, isFaster),
+    );
+    if (left.length > 0) {
+      options.events.onStuckWrite?.(
+        waitingMs,
+        left.map(({ shard }) => shard),
+      );
+    }
+  }
+
+  /**
    * Hands over the groups for which a follower with free space has all committed entries. If all
    * followers are behind, this node keeps the group, because a new leader would refuse deletions
    * until it has caught up.
@@ -230,13 +260,16 @@ export class HandOvers {
     }
   }
 
-  /** Starts to hand over a group. Returns false if no follower can take over. */
-  #leave(replica: Replica): boolean {
+  /** Starts to hand over a group. Returns false if no suitable follower can take over. */
+  #leave(replica: Replica, isSuitable: (id: NodeId) => boolean = () => true): boolean {
     const status = replica.raft.status();
-    const best = this.#bestPlaced(this.#successors(replica));
+    const mayLead = this.#mayLead(replica);
+    const best = this.#bestPlaced(
+      this.#successors(replica).filter(isSuitable).filter(this.#keepsUp),
+    );
     const successor =
       bestSuccessor(status, (id) => best.includes(id)) ??
-      bestSuccessor(status, this.#mayLead(replica));
+      bestSuccessor(status, (id) => mayLead(id) && isSuitable(id));
     if (successor !== null && status.transferTarget === null) {
       this.start(replica, successor, "leaving");
     }

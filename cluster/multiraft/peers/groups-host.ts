@@ -3,6 +3,7 @@ import type { DesiredReplicas } from "../interfaces/desired-replicas.ts";
 import type { MultiRaftOptions } from "../interfaces/options.ts";
 import type { Replica } from "../replica/replica.ts";
 import type { Peers } from "./peers.ts";
+import type { SyncTimes } from "./sync-times.ts";
 
 /** The state that concerns all groups of a node. Only `MultiRaft` changes it. */
 export interface GroupsState {
@@ -21,6 +22,7 @@ export interface GroupsHost {
   readonly options: MultiRaftOptions;
   readonly state: Readonly<GroupsState>;
   readonly peers: Peers;
+  readonly syncs: SyncTimes;
   replica(shard: ShardId): Replica | null;
   replicas(): IterableIterator<Replica>;
   /** Returns the members that a group should have, or null if the cluster map lacks its shard. */

@@ -38,6 +38,24 @@ export class PeerView {
     return voters.length > 0 && 2 * voters.filter(isLow).length >= voters.length;
   }
 
+  /**
+   * Returns the time that a sync takes on a leader or candidate, and on the fastest reachable
+   * voters that complete its majority. So one slow follower does not count.
+   */
+  majoritySyncMs(leader: NodeId, voters: readonly NodeId[]): number {
+    const { options, peers, syncs } = this.#host;
+    const ownMs = syncs.expectedMs;
+    if (ownMs === 0 && !peers.hasSyncTimes) {
+      return 0;
+    }
+    const timeOf = (id: NodeId): number => (id === options.nodeId ? ownMs : peers.syncMs(id));
+    const othersMs = voters
+      .filter((id) => id !== leader && (id === options.nodeId || this.isReachable(id)))
+      .map(timeOf)
+      .sort((a, b) => a - b);
+    return Math.max(timeOf(leader), othersMs[Math.floor(voters.length / 2) - 1] ?? 0);
+  }
+
   /** Returns whether this node is stopping and each of these peers is stopping or disconnected. */
   areAllLeaving(peers: readonly NodeId[]): boolean {
     return this.#host.state.isStopping && this.#host.peers.areAllLeaving(peers);

@@ -32,6 +32,7 @@ export class Peers {
   /** Exponential moving average of the round trip time to each peer, including queueing delays. */
   readonly #smoothedMs = new Map<NodeId, number>();
   readonly #lowOnDisk = new Set<NodeId>();
+  readonly #syncMs = new Map<NodeId, number>();
   #readers: ReadonlySet<NodeId> = new Set();
   #leaving: ReadonlySet<NodeId> = new Set();
 
@@ -53,7 +54,7 @@ export class Peers {
     for (const id of this.#lastHeardTick.keys()) {
       if (!wanted.has(id)) {
         const maps = [this.#lastHeardTick, this.#epochs, this.#roundTrips, this.#smoothedMs];
-        [...maps, this.#connected, this.#stopping, this.#lowOnDisk].forEach((each) =>
+        [...maps, this.#connected, this.#stopping, this.#lowOnDisk, this.#syncMs].forEach((each) =>
           each.delete(id),
         );
       }
@@ -127,6 +128,24 @@ export class Peers {
 
   isDiskLow(peer: NodeId): boolean {
     return this.#lowOnDisk.has(peer);
+  }
+
+  recordSyncTime(peer: NodeId, syncMs: number): void {
+    if (syncMs > 0) {
+      this.#syncMs.set(peer, syncMs);
+    } else {
+      this.#syncMs.delete(peer);
+    }
+  }
+
+  /** Whether any peer has a sync time above 0. */
+  get hasSyncTimes(): boolean {
+    return this.#syncMs.size > 0;
+  }
+
+  /** Returns the time that a synced write of the peer may take, according to its last frame. */
+  syncMs(peer: NodeId): number {
+    return this.#syncMs.get(peer) ?? 0;
   }
 
   /** Returns whether the peer is known to have a cluster map of this epoch or a later one. */

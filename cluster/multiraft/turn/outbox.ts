@@ -31,6 +31,7 @@ export interface FrameHeader {
   readonly nowMs: number;
   readonly isStopping: boolean;
   readonly isDiskLow: boolean;
+  readonly syncMs: number;
   readonly turn: number;
 }
 
@@ -143,6 +144,7 @@ export class Outbox {
         sentMs: header.nowMs,
         echoMs: echo === null ? 0 : echo.sentMs + header.nowMs - echo.arrivedMs,
         ...(this.letsPause(to) && { mayPause: true }),
+        ...(header.syncMs > 0 && { syncMs: header.syncMs }),
         ...(suspects.length > 0 && { suspects }),
       });
       if (!isQueued) {

@@ -1,9 +1,11 @@
 import { assert } from "../../assert.ts";
 import type { MultiRaftOptions } from "../interfaces/options.ts";
+import type { SyncTimes } from "../peers/sync-times.ts";
 import type { Replica } from "../replica/replica.ts";
 
 interface StateWriterHost {
   readonly options: Pick<MultiRaftOptions, "store" | "clock" | "limits">;
+  readonly syncs: SyncTimes;
   /** Called when the state of these replicas is on disk. */
   written(replicas: readonly Replica[]): void;
   failed(error: unknown): void;
@@ -79,6 +81,7 @@ export class StateWriter {
       state.stage(batch);
     }
     this.#startedMs = clock();
+    this.#host.syncs.begin("state");
     batch
       .write()
       .then(() => this.#written(replicas.filter(({ isStopped }) => !isStopped)))
@@ -101,6 +104,7 @@ export class StateWriter {
 
   #written(replicas: readonly Replica[]): void {
     this.#startedMs = null;
+    this.#host.syncs.end("state");
     for (const { shard, state, machine } of replicas) {
       const before = state.durableIndex;
       state.written();

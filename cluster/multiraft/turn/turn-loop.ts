@@ -16,7 +16,7 @@ import { CommitNotices } from "./commit-notices.ts";
 import { Outbox } from "./outbox.ts";
 import { StateWriter } from "./state-writer.ts";
 
-interface TurnHost extends Pick<GroupsHost, "options" | "state" | "replica"> {
+interface TurnHost extends Pick<GroupsHost, "options" | "state" | "syncs" | "replica"> {
   /** Called when new shards are on disk, to start their replicas. */
   created(replicas: readonly NewReplica[]): void;
   /** Called when Raft wants to send a snapshot to a peer. */
@@ -74,6 +74,7 @@ export class TurnLoop {
     this.#heavy = new HeavyCommands(host.options.limits.turnBytesMax, host.options.clock);
     this.#states = new StateWriter({
       options: host.options,
+      syncs: host.syncs,
       written: (replicas) => this.#resume(replicas),
       failed: (error) => this.fail(error),
     });
@@ -377,8 +378,10 @@ export class TurnLoop {
     }
     const startedMs = clock();
     this.#writeStartedMs = startedMs;
+    this.#host.syncs.begin("log");
     batch.write().then(
       () => {
+        this.#host.syncs.end("log");
         events.onWrite(clock() - startedMs, batch.entryCount);
         this.#written(replicas, created);
       },
@@ -449,6 +452,7 @@ export class TurnLoop {
       epoch: this.#host.state.epoch,
       isStopping: this.#host.state.isStopping,
       isDiskLow: space() !== "ok",
+      syncMs: this.#host.syncs.expectedMs,
       turn: store.durableTurn,
       nowMs: clock(),
     };

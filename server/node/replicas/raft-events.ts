@@ -121,6 +121,23 @@ function describePlan({ reason, transfers, loads }: LeadershipPlan): string {
   return `handing over shards ${shards} to ${targets.join(", ")}: ${because} (busy: ${busy.join(", ")})`;
 }
 
+/** Warns at most once a minute, because a hand-over that fails is repeated every second. */
+function stuckWriteWarner({
+  log,
+  clock,
+}: Pick<ClusterNodeOptions, "log" | "clock">): NonNullable<MultiRaftEvents["onStuckWrite"]> {
+  let quietUntilMs = -Infinity;
+  return (waitingMs, shards) => {
+    if (clock() >= quietUntilMs) {
+      quietUntilMs = clock() + 60_000;
+      log.warn(
+        { waitingMs, shards },
+        "a sync of this node's disk is slow, so it hands its shards to nodes with faster disks",
+      );
+    }
+  };
+}
+
 /** Returns the handlers for the events of the Raft groups that a node only logs and passes on. */
 function reportedEvents({
   config,
@@ -133,6 +150,7 @@ function reportedEvents({
   | "onDueFailed"
   | "onLeadershipPlan"
   | "onElectionDelay"
+  | "onStuckWrite"
   | "onHandOver"
   | "onSnapshot"
   | "onOldEntries"
@@ -167,6 +185,7 @@ function reportedEvents({
         "changed the election timeout, because the round trips between nodes have changed",
       );
     },
+    onStuckWrite: stuckWriteWarner({ log, clock }),
     onHandOver: (shard, reason) => {
       events.onHandOver?.(shard, reason);
       log.debug({ shard, reason }, "handing over the leadership of a shard");

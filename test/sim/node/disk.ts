@@ -107,6 +107,8 @@ export class Disk {
   isFull = false;
   /** Maximum additional duration of a write while the disk is slow. */
   slowMs = 0;
+  /** Returns the additional duration of every synced write. */
+  syncMs: () => number = () => 0;
   /** Whether the disk hangs: writes that begin now do not complete until `recover`. */
   isHanging = false;
   readonly #hung: (() => void)[] = [];
@@ -429,7 +431,7 @@ export class Disk {
       this.#hung.push(() => this.#write(loop, folder, changes, sync, done));
       return;
     }
-    time.after(tookMs, () => {
+    time.after(tookMs + (sync ? this.syncMs() : 0), () => {
       if (loop.isDead) {
         return;
       }

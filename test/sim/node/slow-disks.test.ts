@@ -1,0 +1,151 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { isActive } from "../../../cluster/sharding/reconfiguration.ts";
+import { ShardId } from "../../../cluster/types.ts";
+import { bytes, make } from "../../support/shard-harness.ts";
+import { ask, jobOf, start } from "./moving.ts";
+import type { ScriptedCluster } from "./scripted-cluster.ts";
+
+const key = bytes("k");
+const shard = ShardId(1);
+const config = { shards: 1, replaceAfterMs: 600_000 };
+
+/** Gives these nodes, or all, syncs of this duration. */
+function slowDown(cluster: ScriptedCluster, ms: number, ...names: string[]): void {
+  for (const { id, disk } of cluster.machines) {
+    if (names.length === 0 || names.includes(id)) {
+      disk.syncMs = () => ms;
+    }
+  }
+}
+
+function write(cluster: ScriptedCluster, name: string, withinMs: number): Promise<unknown> {
+  const context = cluster.context(name);
+  const patient = { ...context, deadlineMs: context.deadlineMs + withinMs };
+  const command = make.put("k", "v");
+  return cluster.run(name, ({ router }) => router.execute(key, command, patient, null), withinMs);
+}
+
+function read(cluster: ScriptedCluster, name: string): Promise<unknown> {
+  const [query, consistency] = [{ type: "get", key }, { type: "linearizable" }] as const;
+  const context = cluster.context(name);
+  return cluster.run(name, ({ router }) => router.query(key, query, consistency, context), 50);
+}
+
+function raftOf(cluster: ScriptedCluster, name: string) {
+  return cluster.node(name).multiRaft.replica(shard)?.raft ?? assert.fail("no replica");
+}
+
+function ledBy(cluster: ScriptedCluster, name: string): number {
+  return [...cluster.node(name).multiRaft.replicas()].filter(({ raft }) => raft.isLeader).length;
+}
+
+for (const syncMs of [300, 1300, 3000]) {
+  test(`with syncs of ${syncMs} ms on all nodes, the leader stays and no read waits`, async () => {
+    const cluster = await start(3, config);
+    const { term } = raftOf(cluster, "n1");
+    slowDown(cluster, syncMs);
+    for (const name of ["n1", "n2", "n3", "n1", "n2", "n3"]) {
+      await write(cluster, name, 3 * syncMs + 100);
+      await read(cluster, name);
+      await cluster.pass(name === "n3" ? 30_000 : 0);
+    }
+    assert.equal(raftOf(cluster, "n1").term, term);
+  });
+
+  for (const fault of ["dies", "freezes", "stops"] as const) {
+    test(`with syncs of ${syncMs} ms on all nodes, a leader that ${fault} is replaced`, async () => {
+      const cluster = await start(3, config);
+      slowDown(cluster, syncMs);
+      await write(cluster, "n2", 3 * syncMs + 100);
+      const { node, loop } = cluster.process("n1");
+      if (fault === "stops") {
+        await cluster.run("n1", () => node.handOver(loop.clock() + 10_000), 11_000);
+      }
+      if (fault === "freezes") {
+        cluster.machine("n1").pause();
+      } else {
+        cluster.machine("n1").end("killed");
+      }
+      await write(cluster, "n3", 2000 + 8 * syncMs);
+      await read(cluster, "n2");
+    });
+  }
+}
+
+test("a forwarded write is not sent again while it waits for two syncs of 3 s", async () => {
+  for (const slow of [[], ["n2", "n3"]]) {
+    const cluster = await start(3, config);
+    slowDown(cluster, 3000, ...slow);
+    await write(cluster, "n1", 4000);
+    await cluster.pass(20_000);
+    const put = (name: string) =>
+      cluster.node(name).router.execute(key, make.put("k", name), cluster.context(name), null);
+    const first = put("n1");
+    await cluster.pass(100);
+    const served = await cluster.run("n2", () => put("n2"), 6000);
+    assert.equal(served.isResent, undefined);
+    await first;
+  }
+});
+
+test("a cluster elects leaders when its disks have become slow while it was idle", async () => {
+  const cluster = await start(3, config);
+  await cluster.pass(30_000);
+  slowDown(cluster, 3000);
+  cluster.machine("n1").end("killed");
+  await write(cluster, "n3", 30_000);
+});
+
+test("a leader whose disk alone is slow hands over, and gets nothing back", async () => {
+  const cluster = await start(3, config);
+  slowDown(cluster, 1300, "n1");
+  await write(cluster, "n1", 100);
+  await cluster.until(() => ledBy(cluster, "n2") + ledBy(cluster, "n3") === 2, 1300);
+  const { term } = raftOf(cluster, "n2");
+  cluster.loads.set(cluster.machine("n2").id, { eventLoop: 0.95, idleProcessors: 0 });
+  cluster.loads.set(cluster.machine("n3").id, { eventLoop: 0.95, idleProcessors: 0 });
+  for (let count = 0; count < 200; count += 1) {
+    await write(cluster, "n1", 100);
+    await cluster.pass(100);
+  }
+  assert.deepEqual([ledBy(cluster, "n1"), raftOf(cluster, "n2").term], [0, term]);
+});
+
+test("a leader whose disk hangs hands over to the fastest disk, or to a slow one", async () => {
+  for (const slow of [["n2"], ["n3"], ["n2", "n3"]]) {
+    const cluster = await start(3, config);
+    slowDown(cluster, 1300, ...slow);
+    await write(cluster, "n1", 2000);
+    await cluster.pass(3000);
+    cluster.machine("n1").disk.isHanging = true;
+    await write(cluster, "n2", 20_000);
+    await write(cluster, "n3", 20_000);
+    const led = ["n1", ...(slow.length === 1 ? slow : [])].map((name) => ledBy(cluster, name));
+    assert.equal(Math.max(...led), 0);
+  }
+});
+
+test("while all disks hang, reads go on, and the disk that does not return loses its shards", async () => {
+  const cluster = await start(3, config);
+  await write(cluster, "n1", 100);
+  const { term } = raftOf(cluster, "n1");
+  cluster.machines.forEach(({ disk }) => (disk.isHanging = true));
+  await assert.rejects(write(cluster, "n1", 5000), /not within/);
+  await read(cluster, "n2");
+  assert.equal(raftOf(cluster, "n1").term, term);
+  cluster.machines.slice(1).forEach(({ disk }) => disk.recover());
+  await cluster.until(() => ledBy(cluster, "n2") + ledBy(cluster, "n3") === 2, 15_000);
+});
+
+test("a node is drained while all disks are slow and clients write", async () => {
+  const cluster = await start(4, config);
+  slowDown(cluster, 1300);
+  const { id } = cluster.machine("n1");
+  const job = await ask(cluster, "n2", (requests, at) => requests.vacate(id, false, at));
+  for (let count = 0; isActive(jobOf(cluster, job.id)); count += 1) {
+    assert.ok(count < 100, "the drain does not end");
+    await write(cluster, "n2", 15_000);
+  }
+  assert.deepEqual([jobOf(cluster, job.id).state, ledBy(cluster, "n1")], ["done", 0]);
+});
