@@ -27,6 +27,7 @@ import { repeats } from "./parts/repeats.ts";
 import { prefixRestores, WholeRestore } from "./parts/restores.ts";
 import { heldLocks } from "./parts/revivals.ts";
 import { silence } from "./parts/silence.ts";
+import { slowDisks } from "./parts/slow-disks.ts";
 import { snapshotLists } from "./parts/snapshots.ts";
 import { type Legacy, Standby } from "./parts/standby.ts";
 import { type ProcedureName, StepFaults, stepsOf } from "./parts/step-faults.ts";
@@ -296,11 +297,31 @@ function resharding(seed: number, random: Prng): Plan {
   return planOf(isCalm ? patient(scenario, 5000) : scenario, random, parts, { isCalm });
 }
 
+/** Draws a cluster whose syncs take a third of an election timeout, or up to three. */
+function slow(seed: number, random: Prng): Plan {
+  const syncMs = random.pick([120, 520, 1200]);
+  const isCalm = random.chance(0.3);
+  const nodes = isCalm ? 3 : random.pick([3, 3, 4, 5]);
+  const scenario = calmScenario(seed, random, {
+    nodes,
+    replicationFactor: nodes === 5 ? random.pick([3, 5]) : 3,
+    faultMs: 2000 + 10 * syncMs,
+  });
+  const has = (share: number): boolean => !isCalm && random.chance(share);
+  const parts: Parts = [
+    ...[slowDisks(syncMs, isCalm), has(0.9) && randomHarms, keys, watches],
+    ...[has(0.3) && transactions(false), has(0.2) && namespaces, has(0.2) && queues],
+    ...[has(0.2) && shards(1), nodes > 3 && has(0.4) && drains, has(0.2) && backups],
+  ];
+  return planOf(patient(scenario, 1500 + 8 * syncMs), random, parts, { isCalm });
+}
+
 /** The subsets of the parts that have a name on the command line. */
 export const presets = {
   all,
   node,
   resharding,
+  slow,
   archive: (seed, random) => {
     const scenario = calmScenario(seed, random, {
       nodes: random.pick([3, 4]),

@@ -18,6 +18,7 @@ const worlds = {
   large: preset("large"),
   namespaces: preset("namespaces"),
   resharding: preset("resharding"),
+  slow: preset("slow"),
   transactions: preset("transactions"),
 };
 
