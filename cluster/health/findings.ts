@@ -31,7 +31,7 @@ import { haltRules } from "./halt-findings.ts";
 import { oldCopyAdvice, startedFromCopies } from "./old-copies.ts";
 import { type FindingRule, when } from "./rule.ts";
 import { disagreements, sidesOf, type Situation } from "./situation.ts";
-import { slowRules } from "./slow-findings.ts";
+import { slowElectionAdvice, slowRules } from "./slow-findings.ts";
 
 const dayMs = 86_400_000;
 /** These limits equal those of the alerts in deploy/prometheus. */
@@ -111,10 +111,10 @@ export const rules = {
     level: "outage",
     meaning: "A shard has a majority, but has not elected a leader",
     alert: "FlotillaShardWithoutLeader",
-    find: ({ electing }) =>
+    find: ({ electing, facts }) =>
       unlessEmpty(electing, (shards) => [
         `${contentOf(shards)} cannot be used until a leader is elected.`,
-        `Run ${waitCommand}. If this lasts, check the network between the nodes.`,
+        `Run ${waitCommand}. ${slowElectionAdvice(shards, facts)}`,
       ]),
   },
   ...haltRules,

@@ -20,7 +20,7 @@ export const slowRules = {
   },
   disk_slow: {
     level: "problem",
-    meaning: "Syncs of a node keep taking about a second or more, or one hangs",
+    meaning: "Syncs of a node keep taking a quarter of a second or more, or one hangs",
     alert: "FlotillaDiskSlow",
     find: ({ state, facts }) =>
       state.nodes.flatMap(({ id }) => {
@@ -53,6 +53,18 @@ export const slowRules = {
     },
   },
 } as const satisfies Readonly<Record<string, FindingRule>>;
+
+/** Returns what to check if these shards take long to elect their leaders. */
+export function slowElectionAdvice(
+  shards: readonly ShardState[],
+  facts: Situation["facts"],
+): string {
+  const voters = [...new Set(shards.flatMap((shard) => shard.voters))].sort();
+  const slow = voters.filter((id) => (facts.get(id)?.slowSyncMs ?? 0) > 0);
+  return slow.length > 0
+    ? `The election waits for the slow syncs of ${slow.join(", ")}.`
+    : "If this lasts, check whether syncs are slow (`iostat -x 1`), and the network between the nodes.";
+}
 
 function describeLag(
   id: string,

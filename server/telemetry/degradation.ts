@@ -13,7 +13,8 @@ const usualPeriodMs = 5000;
 const crowdedBytes = 1024 * 1024;
 /** Delay of a tick from which this process counts as stalled. */
 const stallMs = 50;
-const slowSyncMs = 750;
+/** Duration from which a sync is slow. A leader with such syncs starts four writes a second. */
+const slowSyncMs = 250;
 const askEveryMs = 2000;
 
 interface DegradationDetectorOptions {

@@ -153,6 +153,12 @@ const cases: Record<string, [Scene, string, RegExp?, RegExp?]> = {
     /is gone|without data|nodes that are away/,
   ],
   "an election": [leaderless(), "bad no_leader", undefined, /recover/],
+  "an election with a slow disk": [
+    { ...leaderless(), facts: { slowSyncMs: 1500 } },
+    "bad no_leader disk_slow",
+    /election waits for the slow syncs of n2\./,
+    /network/,
+  ],
   "a leader that denies its leadership": [
     { shard: (id) => (id === "n1" ? { leader: null, leader_unknown_ms: 25_000 } : {}) },
     "bad no_leader",

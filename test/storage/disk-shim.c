@@ -5,7 +5,8 @@
  *                   file: the synced size of the file at this path, and how far the caller has
  *                   written it. To simulate a power failure, a test removes later bytes.
  * SHIM_FAIL=file    While this file exists, fsync and fdatasync of all files fail with EIO.
- * SHIM_SLOW=file    While this file exists, each sync takes a second longer.
+ * SHIM_SLOW=file    While this file exists, each sync takes longer: by the milliseconds in the
+ *                   file, or by a second.
  * SHIM_BAD=suffix   Reads at a position of a file fail with EIO while a file exists whose path is
  *                   that of the file with this suffix.
  * SHIM_KILL=n       Kills the process instead of its n-th sync.
@@ -47,7 +48,13 @@ static int checked(const char *name, int fd) {
     return -1;
   }
   const char *slow = getenv("SHIM_SLOW");
-  if (slow != NULL && access(slow, F_OK) == 0) sleep(1);
+  FILE *delay = slow == NULL ? NULL : fopen(slow, "r");
+  if (delay != NULL) {
+    int ms = 0;
+    if (fscanf(delay, "%d", &ms) != 1) ms = 1000;
+    fclose(delay);
+    usleep(1000 * ms);
+  }
   static int syncs = 0;
   const char *last = getenv("SHIM_KILL");
   if (last != NULL && __sync_add_and_fetch(&syncs, 1) >= atoi(last)) {

@@ -11,6 +11,7 @@ export class ProcessTicks {
   readonly #node: WiredNode;
   #lastMs: number | null = null;
   #count = 0;
+  #isDiskSlow = false;
 
   constructor(node: WiredNode) {
     this.#node = node;
@@ -28,7 +29,7 @@ export class ProcessTicks {
       node.detector.forgive(peer, nowMs);
     }
     node.degradation.tick();
-    instruments.slowSyncSeconds.set(node.degradation.slowSyncMs / 1000);
+    this.#reportSyncs(node.degradation.slowSyncMs);
     node.upkeep.tick();
     node.backups.tick();
     node.verifier?.tick();
@@ -44,6 +45,19 @@ export class ProcessTicks {
       this.#measureDisk();
     }
     this.#count += 1;
+  }
+
+  #reportSyncs(syncMs: number): void {
+    const { metrics, log } = this.#node;
+    metrics.instruments.slowSyncSeconds.set(syncMs / 1000);
+    const isSlow = syncMs > 0;
+    if (isSlow && !this.#isDiskSlow) {
+      const message = "the syncs of this node's disk are slow, and writes wait for them";
+      log.warn({ syncMs: Math.round(syncMs) }, `${message}: check it with \`iostat -x 1\``);
+    } else if (!isSlow && this.#isDiskSlow) {
+      log.info({}, "this node has had few slow syncs lately");
+    }
+    this.#isDiskSlow = isSlow;
   }
 
   #measureCertificates(): void {
