@@ -14,6 +14,8 @@ export interface NamespaceBlock {
 }
 
 const blockBytesMax = 1024 * 1024;
+/** Number of keys per step. Each value lies in another block, and requests wait during the step. */
+const keysPerStep = 50;
 
 /** The state of a namespace at one applied index. The caller must close `state`. */
 export interface FrozenNamespace {
@@ -46,20 +48,24 @@ export async function* frozenRecords(
     leases.forEach(({ id }) => intactLeases?.add(id));
     yield { leases, kvs: [] };
   }
-  for await (const rows of intact.of(stateTable.namespaceHeads)) {
+  for await (const rows of intact.inSteps(stateTable.namespaceHeads, keysPerStep)) {
+    const live = rows.flatMap(({ key, body }) => {
+      const head = decodeWith(headField.read, body);
+      const isLive = head.version > 0 && !isDeleted(remainder, key, head.lease);
+      return isLive ? [{ key, head, position: keyOfPosition(head) }] : [];
+    });
+    await state.prepare(
+      stateTable.namespaceChanges,
+      live.map(({ position }) => position),
+    );
     const kvs: KeyValue[] = [];
     let bytes = 0;
-    for (const row of rows) {
-      const head = decodeWith(headField.read, row.body);
-      if (head.version === 0 || isDeleted(remainder, row.key, head.lease)) {
-        continue;
-      }
-      const position = keyOfPosition(head);
+    for (const { key, head, position } of live) {
       if (
         intact.lacks(stateTable.namespaceChanges, position) ||
         intactLeases?.has(head.lease) === false
       ) {
-        intact.leaveOut(row.key);
+        intact.leaveOut(key);
         continue;
       }
       const body =

@@ -81,6 +81,14 @@ export class FrozenState {
     return record === undefined ? null : openRow(database, rowKey, record);
   }
 
+  /** Keeps a cold disk from blocking the event loop when `getIfKept` reads these rows. */
+  async prepare(table: number, keys: readonly Uint8Array[]): Promise<void> {
+    const { database, prefix } = this.#rows;
+    if (keys.length > 0 && database.readAhead?.isCold === true) {
+      await database.readAhead.load(keys.map((key) => stateKey(prefix, table, key)));
+    }
+  }
+
   #seek(key: Uint8Array): Promise<Uint8Array | null> {
     const record = this.#sought.then(async () => {
       this.#seeker.seek({ gte: key, lt: keyAfter(key) });

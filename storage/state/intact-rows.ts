@@ -100,6 +100,11 @@ export class IntactRows {
     }
   }
 
+  /** Like `of`, in steps of at most `count` rows, for a caller that has much work with each. */
+  inSteps(table: number, count: number): AsyncGenerator<readonly StateRow[]> {
+    return this.#read(this.state.rangeOf(table), this.#lost.get(table) ?? [], count);
+  }
+
   /**
    * Reads the rows of all other tables, and yields after each step. Call it when the named tables
    * are read. Throws StoreFailure `corrupt` if a whole state does not have the digest `expected`.
@@ -115,11 +120,15 @@ export class IntactRows {
     }
   }
 
-  async *#read(whole: KeyRange, lost: readonly KeyRange[]): AsyncGenerator<readonly StateRow[]> {
+  async *#read(
+    whole: KeyRange,
+    lost: readonly KeyRange[],
+    count = rowsPerStep,
+  ): AsyncGenerator<readonly StateRow[]> {
     for (const range of rangesBetween(whole, lost)) {
       const scan = this.state.scan(range, this.digest);
-      let rows = await scan.next(rowsPerStep);
-      for (; rows.length > 0; rows = await scan.next(rowsPerStep)) {
+      let rows = await scan.next(count);
+      for (; rows.length > 0; rows = await scan.next(count)) {
         yield rows;
       }
     }

@@ -193,6 +193,29 @@ describe("The state machine of a namespace", () => {
     assert.deepEqual([usedBytes, isSweeping], [66, false]);
   });
 
+  it("reads few values in each step of a backup, and none of them from a cold disk", async () => {
+    const harness = await NamespaceHarness.create();
+    for (let first = 0; first < 600; first += 100) {
+      harness.run(...Array.from({ length: 100 }, (_, at) => put(`k${first + at}`)));
+    }
+    await harness.restart();
+    const { database } = harness;
+    const [loaded, getSync] = [new Set<string>(), database.getSync.bind(database)];
+    const load = async (keys: readonly Uint8Array[]) => keys.every((key) => loaded.add(key.join()));
+    Object.assign(database, { readAhead: { isCold: true, load } });
+    const frozen = harness.machine.freeze();
+    const reads: boolean[] = [];
+    database.getSync = (key) => (reads.push(loaded.has(key.join())), getSync(key));
+    let keys = 0;
+    for await (const { kvs } of frozenRecords(frozen, harness.machine.digest)) {
+      keys += kvs.length;
+      assert.ok(reads.length <= 50, `${reads.length} reads in one step`);
+      assert.ok(reads.splice(0).every((wasLoaded) => wasLoaded));
+    }
+    await frozen.state.close();
+    assert.equal(keys, 600);
+  });
+
   it("loads the records of another namespace, even twice, but not over its own", async () => {
     const source = await NamespaceHarness.create();
     const target = await NamespaceHarness.create();
