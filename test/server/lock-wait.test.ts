@@ -321,18 +321,20 @@ describe("a request that waits for a lock", () => {
 
 test("When too many requests wait already, a request for a held lock is refused, and a free lock is granted", async () => {
   const server = await startServer({ watchersMax: 0 });
-  const acquire = (owner: string) =>
+  const acquire = (owner: string, more = "") =>
     server.request({
       method: "POST",
-      url: "/v1/locks/l?wait=20s",
+      url: `/v1/locks/l?wait=20s${more}`,
       headers: { "content-type": "application/json" },
       payload: JSON.stringify({ owner, ttl: "60s" }),
     });
   assert.equal((await acquire("holder")).statusCode, 200);
-  const refused = await acquire("w");
-  assert.equal(refused.statusCode, 503);
-  assert.equal(refused.json<{ code: string }>().code, "too_many_watchers");
-  const { waiters } = (await server.request({ url: "/v1/locks/l" })).json<Lock>();
-  assert.deepEqual(waiters, []);
+  for (const more of ["", "&stay=true"]) {
+    const refused = await acquire("w", more);
+    assert.equal(refused.statusCode, 503);
+    assert.equal(refused.json<{ code: string }>().code, "too_many_watchers");
+    const { waiters } = (await server.request({ url: "/v1/locks/l" })).json<Lock>();
+    assert.deepEqual(waiters, [], more);
+  }
   await server.close();
 });

@@ -87,7 +87,8 @@ export class LockRequests {
     try {
       request.beforeWait();
     } catch (error) {
-      await commands.leave(first);
+      // The refusal says "not applied", so it must leave no place behind.
+      await commands.leave(first, false);
       throw error;
     }
     return waitInQueue(this.#options, commands, first, endMs);
