@@ -1,5 +1,7 @@
 import assert from "node:assert/strict";
 import { afterEach, beforeEach, describe, test } from "node:test";
+import { Revision } from "../../cluster/types.ts";
+import { QueueService } from "../../server/data/queues/queues.ts";
 import { MemoryService } from "./memory-service.ts";
 import { startServer, type TestServer } from "./support.ts";
 
@@ -68,6 +70,30 @@ describe("Retries, delays and dead letters over HTTP", () => {
     ]);
     const none = { status: 200, waiting: 0, delayed: 0, taken: 0, more: false };
     assert.deepEqual(await send("GET /v1/queues/{q}/"), none);
+  });
+
+  test("a failure counts once, also if its node or its client repeats it", async () => {
+    const { keyspace, service } = server;
+    const counted: string[] = [];
+    const work = { onJob: (event: string) => void counted.push(event) };
+    const queues = new QueueService({ keyspace, takes: service.takes, work });
+    const failureOf = async (name: string) => {
+      await send(`PUT /v1/kv/{q}/${name}`, "job");
+      const token = Revision(Number((await take())["token"]));
+      return { type: "fail", key: Buffer.from(`{q}/${name}`), token, error: "no" } as const;
+    };
+    const [first, second] = [await failureOf("1"), await failureOf("2")];
+    for (const _ of [1, 2]) {
+      await queues.fail(first, server.call(), { key: "a", fingerprint: "f", client: "c" });
+    }
+    assert.deepEqual(counted, ["failed"]);
+    const execute = service.executeShard.bind(service);
+    service.executeShard = async (...given) => {
+      const served = await execute(...given);
+      return { ...served, value: { ...served.value, replayed: true }, isResent: true };
+    };
+    await queues.fail(second, server.call());
+    assert.deepEqual(counted, ["failed", "failed"]);
   });
 
   test("any take moves a job whose last worker has died, and overwrites no dead letter", async () => {

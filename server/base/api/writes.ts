@@ -1,6 +1,10 @@
+import type { IdempotencyKey } from "../../../storage/commands/commands.ts";
 import { errorDefinitions, ServiceError } from "./errors.ts";
 import type { MetaDecision } from "./meta-changes.ts";
-import type { RequestContext } from "./service.ts";
+import type { RequestContext, Served } from "./service.ts";
+
+/** Precedes the text of a refusal, which may say that nothing was done. */
+const partlyDone = "an earlier step may have been applied, and a later one was refused";
 
 /** The context of a request that makes several writes. */
 export interface WritingContext extends RequestContext {
@@ -23,7 +27,7 @@ export class WriteTracker {
       return await request(writes);
     } catch (cause) {
       throw writes.#hasWritten && isRefusal(cause)
-        ? new ServiceError(cause.code, cause.message, {
+        ? new ServiceError(cause.code, `${partlyDone}: ${cause.message}`, {
             ...cause.options,
             applied: "unknown",
             cause,
@@ -78,4 +82,15 @@ export function isRefusal(error: unknown): error is ServiceError {
     error instanceof ServiceError &&
     (error.options.applied ?? errorDefinitions[error.code].applied) === "no"
   );
+}
+
+/**
+ * Returns whether an earlier request has certainly made a write. A shard also replays its answer to
+ * a node that sends a command again.
+ */
+export function isOfEarlierRequest(
+  { value, isResent }: Served<{ readonly replayed: boolean }>,
+  idempotency: IdempotencyKey | null,
+): boolean {
+  return value.replayed && idempotency !== null && isResent !== true;
 }

@@ -1,5 +1,6 @@
 import type { Fence, IdempotencyKey } from "../../../storage/commands/commands.ts";
 import { errorForClient, ServiceError } from "../../base/api/errors.ts";
+import { isOfEarlierRequest } from "../../base/api/writes.ts";
 import { Semaphore } from "../../base/runtime/semaphore.ts";
 import type { Call } from "./call.ts";
 import { isUnknown } from "./deletion-log.ts";
@@ -68,11 +69,10 @@ export class KeyDeletions {
       answers.forEach((answer, at) => {
         try {
           const served = this.#call.saw(servedOf(answer));
-          const { result, replayed } = successOf("delete", served).value;
+          const { result } = successOf("delete", served).value;
           deleted += Number(result.deleted);
           // If in doubt, count a key twice, because the audit log must not miss it.
-          const isEarlier = replayed && idempotency !== null && served.isResent !== true;
-          earlier += Number(result.deleted && isEarlier);
+          earlier += Number(result.deleted && isOfEarlierRequest(served, idempotency));
         } catch (error) {
           errors.push(errorForClient(error));
           firstFailed = lowerOf(firstFailed, group.writes[at]?.command.key ?? null);

@@ -5,6 +5,7 @@ import type { LargeCommand } from "../../../storage/commands/large-commands.ts";
 import type { LargeValue } from "../../../storage/commands/large-manifest.ts";
 import { errorDefinitions, ServiceError } from "../../base/api/errors.ts";
 import type { HeldPart, Served } from "../../base/api/service.ts";
+import { isOfEarlierRequest } from "../../base/api/writes.ts";
 import type { Call } from "../keyspace/call.ts";
 import { successOf, uploadExpired } from "../keyspace/results.ts";
 import {
@@ -56,7 +57,11 @@ export class Upload {
   run(newId: () => string, idempotency: IdempotencyKey | null): Promise<UploadResult> {
     return this.stage(newId, async (large) => {
       const served = successOf("put", await this.#commit(large, idempotency));
-      this.#isLive = !served.value.replayed;
+      if (!served.value.replayed) {
+        this.#isLive = true;
+      } else if (isOfEarlierRequest(served, idempotency)) {
+        this.#isLive = false;
+      }
       const replayed = served.value.replayed && idempotency !== null;
       const { sizeBytes, sha256 } = large;
       return { ...served, value: { ...served.value, replayed }, sizeBytes, sha256 };
@@ -237,7 +242,10 @@ export class Upload {
         try {
           const served = await this.#options.gatekeeper.execute(command, context, idempotency);
           // The shard does not keep this answer, so an earlier attempt may still be applied.
-          return served.value.result.type === "too_many_keys" ? successOf("put", served) : served;
+          if (served.value.result.type === "too_many_keys") {
+            return successOf("put", served);
+          }
+          return unknown === null ? served : { ...served, isResent: true };
         } catch (error) {
           unknown = isUnknown(error) ? error : unknown;
           throw error;

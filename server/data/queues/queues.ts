@@ -6,7 +6,7 @@ import { authorizeQueue } from "../../base/access/authorize.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import type { TakenKey, TakeRequest, WaitSignals } from "../../base/api/service.ts";
 import type { WorkObserver } from "../../base/api/work-observer.ts";
-import { afterWrite } from "../../base/api/writes.ts";
+import { afterWrite, isOfEarlierRequest } from "../../base/api/writes.ts";
 import type { Call } from "../keyspace/call.ts";
 import type { WriteCoalescer } from "../keyspace/write-coalescer.ts";
 import type { OperationRule } from "../keyspace/rights-checker.ts";
@@ -140,9 +140,10 @@ export class QueueService {
     const lifeMs = await this.#lifeOf(command.key, call);
     const hasPlan = isFinal || start !== null || (lifeMs !== null && this.#keyspace.hasJobStarts);
     const planned = hasPlan ? { ...command, plan: { isFinal, start, lifeMs } } : command;
-    const { result, replayed } = (await this.#keyspace.execute(planned, call, idempotency)).value;
+    const served = await this.#keyspace.execute(planned, call, idempotency);
+    const { result, replayed } = served.value;
     const { job, createRevision } = result;
-    if (!replayed) {
+    if (!isOfEarlierRequest(served, idempotency)) {
       this.#work?.onJob("failed");
     }
     if (job.deadLetter === null) {

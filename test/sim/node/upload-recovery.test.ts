@@ -191,3 +191,22 @@ test("a home that lacks a move of the map cannot declare an upload unknown", asy
   router.setTable({ ...router.table, lastMoves });
   assert.equal(await stage(), null);
 });
+
+test("an upload whose put is sent twice through a recovery is not acknowledged without its chunks", async () => {
+  const { cluster, name } = await start();
+  const { opened, open } = gate(cluster);
+  const { router } = cluster.node("n2");
+  const send = router.execute.bind(router);
+  router.execute = async (key, command, ...rest) => {
+    if (command.type === "put") {
+      await opened;
+      await send(key, command, ...rest);
+      return { ...(await send(key, command, ...rest)), isResent: true };
+    }
+    return send(key, command, ...rest);
+  };
+  async function* body() {
+    yield* chunks;
+  }
+  assert.equal(await upload(cluster, name, body(), open), "value_incomplete");
+});
