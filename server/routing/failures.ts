@@ -151,24 +151,29 @@ export function tooManyReads(shard: ShardId): ServiceError {
 
 /**
  * Returns the error for a request whose key a transaction has locked. `home` is the home shard of
- * that transaction, or null if it is not known.
+ * that transaction, or null if it is not known. The error names an outage of that shard.
  */
 export function keyLocked(
   shard: ShardId,
   home: ShardId | null,
-  missing: readonly NodeId[] = [],
+  majorities?: Majorities,
 ): ServiceError {
-  const why =
-    home === null
-      ? "other transactions wait for a key of this request"
-      : missing.length === 0
-        ? `a transaction has locked a key of this request, and shard ${home} decides it`
-        : `a transaction has locked a key of this request, and cannot end until shard ${home} has a majority again: start ${missing.join(", ")}, or run \`flotilla recover plan\` if their data is lost`;
-  const extra = {
-    ...(home !== null && { home_shard: home }),
-    ...(missing.length > 0 && { missing_voters: missing }),
-  };
-  return new ServiceError("key_locked", `${why}; nothing was done`, { shard, retryAfterMs, extra });
+  const failure = (why: string, extra: Readonly<Record<string, unknown>>): ServiceError =>
+    new ServiceError("key_locked", `${why}; nothing was done`, { shard, retryAfterMs, extra });
+  if (home === null) {
+    return failure("other transactions wait for a key of this request", {});
+  }
+  const locked = "a transaction has locked a key of this request";
+  const missing = majorities?.missing(home) ?? [];
+  if (missing.length > 0) {
+    const why = `${locked}, and cannot end until shard ${home} has a majority again: start ${missing.join(", ")}, or run \`flotilla recover plan\` if their data is lost`;
+    return failure(why, { home_shard: home, missing_voters: missing });
+  }
+  if (majorities?.haltOf(home)) {
+    const why = `${locked}, and cannot end because shard ${home} has halted: see ${haltManual}`;
+    return failure(why, { home_shard: home, is_halted: true });
+  }
+  return failure(`${locked}, and shard ${home} decides it`, { home_shard: home });
 }
 
 /** Returns the error for a request whose keys were between two shards. */

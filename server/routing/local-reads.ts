@@ -228,7 +228,7 @@ export class LocalReads {
         return true;
       }
       if ((majorities.isLost(home) && pauseMs > 1) || clock() >= endMs) {
-        throw keyLocked(shard, home, majorities.missing(home));
+        throw keyLocked(shard, home, majorities);
       }
       await pause(timers, Math.min(pauseMs, Math.max(1, endMs - clock())));
       // A follower would not hear of the commit, or apply it, before the next heartbeat.

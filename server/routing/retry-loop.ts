@@ -155,10 +155,9 @@ export class RetryLoop {
   checkLockWait(routed: RoutedRequest, home: ShardId | null): void {
     const { majorities, clock } = this.#options;
     const { shard, waits, context, isUncertain } = routed;
-    const missing = home === null ? [] : majorities.missing(home);
     const isOver = context.deadlineMs - clock() < lockRetryMs || context.signal?.aborted === true;
     if (!waits || isOver || (home !== null && majorities.isLost(home))) {
-      throw isUncertain ? this.outcomeUnknown(routed) : keyLocked(shard, home, missing);
+      throw isUncertain ? this.outcomeUnknown(routed) : keyLocked(shard, home, majorities);
     }
   }
 

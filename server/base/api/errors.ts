@@ -197,3 +197,11 @@ export function idempotencyMismatch(shard: ShardId): ServiceError {
 export function isOfHalt(error: ServiceError): boolean {
   return error.options.extra?.["is_halted"] === true;
 }
+
+/** Returns whether an error names missing voters or a halt. No election can end it. */
+export function isOfOutage(error: unknown): error is ServiceError {
+  return (
+    error instanceof ServiceError &&
+    (isOfHalt(error) || error.options.extra?.["missing_voters"] !== undefined)
+  );
+}

@@ -2,7 +2,7 @@ import { hasFeature } from "../../../cluster/feature-level.ts";
 import type { ShardId } from "../../../cluster/types.ts";
 import type { QueryResultOf, ScanItem } from "../../../storage/commands/queries.ts";
 import { keyAfter } from "../../../storage/disk/key-ranges.ts";
-import { ServiceError } from "../../base/api/errors.ts";
+import { isOfOutage, ServiceError } from "../../base/api/errors.ts";
 import type { Consistency, HeldPart } from "../../base/api/service.ts";
 import { KeysLost, type DamagedKeys } from "../../routing/damage.ts";
 import { snapshotExpired } from "../../routing/failures.ts";
@@ -307,8 +307,8 @@ export class MergedScan {
     if (error instanceof KeysLost) {
       return error.keys !== null && isAhead(error.keys, part) ? error.keys : null;
     }
-    // Only a lock whose home shard lacks its majority is refused at once, as a search needs it.
-    const isQuick = isKeyLocked(error) && error.options.extra?.["missing_voters"] !== undefined;
+    // Only a lock whose home shard is lost is refused at once, as a search needs it.
+    const isQuick = isKeyLocked(error) && isOfOutage(error);
     return isQuick && this.#lockSearches++ < lockSearchesMax
       ? this.#findLocked(part).catch((second: unknown) => this.#gapOf(part, second))
       : null;

@@ -11,7 +11,7 @@ import type {
 } from "../../../storage/commands/transaction-commands.ts";
 import { stateLimits } from "../../../storage/state/state-limits.ts";
 import { answerOf } from "../../../storage/transactions/answers.ts";
-import { errorDefinitions, ServiceError } from "../../base/api/errors.ts";
+import { errorDefinitions, isOfOutage, ServiceError } from "../../base/api/errors.ts";
 import type { RequestContext, Served } from "../../base/api/service.ts";
 import { noLeader, tooManyTransactions, tooMuchQueued } from "../../routing/failures.ts";
 import type { Router } from "../../routing/router.ts";
@@ -38,9 +38,9 @@ export class AttemptConflict {
     this.horizon = horizon;
   }
 
-  /** Whether the key stays locked until a shard has its majority again. */
+  /** Whether the key stays locked until a shard works again. */
   get isFinal(): boolean {
-    return this.error.options.extra?.["missing_voters"] !== undefined;
+    return isOfOutage(this.error);
   }
 }
 

@@ -6,6 +6,7 @@ import { ServiceError } from "../../../server/base/api/errors.ts";
 import { anyone } from "../../../server/base/api/principal.ts";
 import { keyLocked } from "../../../server/routing/failures.ts";
 import { type AccessChange, adminRole } from "../../../storage/access/access.ts";
+import { plantException } from "../node/planted-exception.ts";
 import { bytes } from "../node/simulated-door.ts";
 import { acquire, append, get, transaction } from "./requests.ts";
 import { codeOf, done, Scene } from "./scene.ts";
@@ -86,6 +87,30 @@ test("a partial list leaves out only the keys of undecided transactions", async 
   }
   const reversed = done(await scene.end(scene.listPartially(via, 100, true)));
   assert.ok(reversed.missing.includes(other));
+});
+
+test("a halted home is named for its locked keys, and a partial list skips only these", async (context) => {
+  const scene = await Scene.start();
+  const { cluster } = scene;
+  const [home, other] = [1, 2];
+  const keyOf = (letter: string) => scene.keyIn(other, letter);
+  await scene.end(Promise.all([..."abc"].map((it) => scene.send("n1", append(keyOf(it), "1")))));
+  plantException(context, cluster).hits = (_, shard) => shard === home;
+  const locking = transaction([append(scene.keyIn(home), "2"), append(keyOf("b"), "2")]);
+  assert.equal(codeOf(await scene.end(scene.send("n1", locking))), "outcome_unknown");
+  await cluster.pass(1000);
+
+  const requests = [
+    scene.read("n1", keyOf("b")),
+    scene.send("n1", append(keyOf("b"), "3")),
+    scene.send("n1", transaction([append(scene.keyIn(3), "4"), append(keyOf("b"), "4")])),
+  ];
+  for (const error of await scene.end(Promise.all(requests))) {
+    assert.ok(error instanceof ServiceError && error.code === "key_locked", codeOf(error));
+    assert.deepEqual(error.options.extra, { home_shard: home, is_halted: true });
+  }
+  const list = done(await scene.end(scene.listPartially("n1", 100)));
+  assert.deepEqual([list.keys, list.missing.toSorted()], [[..."ac"].map(keyOf), [home, other]]);
 });
 
 for (const step of ["txn_prepare", "txn_finish"]) {

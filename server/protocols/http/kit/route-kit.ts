@@ -231,7 +231,7 @@ export const problemSchema = Type.Object(
     home_shard: Type.Optional(Type.Integer("The shard that decides a transaction in the way.")),
     promotion: Type.Optional(Type.String("Identifies the promotion of a former standby.")),
     is_closed: Type.Optional(Type.Boolean("That standby has been closed for writes since.")),
-    is_halted: Type.Optional(Type.Boolean("With no_leader: a bug has halted the shard.")),
+    is_halted: Type.Optional(Type.Boolean("A bug has halted the shard, or the home shard.")),
     missing_voters: Type.Optional(
       Type.Array(Type.String(), "Nodes without which the shard has no majority."),
     ),
