@@ -50,6 +50,8 @@ export interface RoutedRequest {
   readonly context: RequestContext;
   /** Whether an earlier attempt may have been applied. */
   isUncertain: boolean;
+  /** False for a read that waits for any replica of a shard without a majority. */
+  needsMajority: boolean;
   /** Whether the request is sent again after it has met a locked key. */
   readonly waits: boolean;
   /** The pauses for an arc move so far, and the time at which the request gives up. */
@@ -63,7 +65,7 @@ export function routedTo(
   context: RequestContext,
   waits = true,
 ): RoutedRequest {
-  return { shard, routingKey, context, isUncertain: false, waits, move: null };
+  return { shard, routingKey, context, isUncertain: false, needsMajority: true, waits, move: null };
 }
 
 /**
@@ -260,6 +262,12 @@ export class AttemptSender {
     to: NodeId,
     bytes: Uint8Array,
   ): Promise<AttemptOutcome<AppliedResult>> {
+    const { leaders, majorities } = this.#options;
+    const { shard } = routed;
+    if (to === leaders.leader(shard) ? leaders.halt(shard) !== null : majorities.isLost(shard)) {
+      // That node would refuse the write. But if it answered late, the outcome would be unknown.
+      return retryAnywhere;
+    }
     const attempt = await this.#forward(routed, to, "write", bytes);
     return attempt.type === "done"
       ? { ...attempt, value: { encode: () => attempt.value } }
@@ -293,7 +301,11 @@ export class AttemptSender {
     const epoch = this.#options.epoch();
     const client = this.#options.rights.describe(context.principal);
     const call = { shard, kind, epoch, payload, timeoutMs, trace, client };
-    const outcome = await forwarder.call(to, count === undefined ? call : { ...call, count });
+    const outcome = await forwarder.call(
+      to,
+      count === undefined ? call : { ...call, count },
+      routed.needsMajority,
+    );
     const result = outcome.type === "lost" ? outcome.reason : outcome.response.status;
     context.timings.add("forward", startedMs, clock());
     work?.onForward(to, result);

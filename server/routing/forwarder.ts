@@ -62,13 +62,17 @@ export class Forwarder {
   }
 
   /** Sends a request and resolves to its outcome. Never rejects. */
-  call(to: NodeId, call: ForwardCall): Promise<ForwardOutcome> {
+  call(
+    to: NodeId,
+    call: ForwardCall,
+    needsMajority = needsLeader(call.kind),
+  ): Promise<ForwardOutcome> {
     return new Promise((done) => {
       this.#lastId += 1;
       const id = this.#lastId;
-      const { shard, kind, timeoutMs } = call;
+      const { shard, timeoutMs } = call;
       const end = (): void => this.#finish(id, lostByTimeout);
-      const timer = needsLeader(kind)
+      const timer = needsMajority
         ? this.#limit(shard, timeoutMs, end)
         : this.#timers.after(timeoutMs, end);
       this.#pending.set(id, { to, call, done, timer });

@@ -374,7 +374,7 @@ export class Router {
     query: Query,
     consistency: Consistency,
   ): Promise<Served<QueryResult>> {
-    const { nodeId, localReads } = this.#options;
+    const { nodeId, localReads, majorities } = this.#options;
     // If the local replica is behind, only the leader is sure to have a newer state.
     const asking = localReads.hosts(routed.shard)
       ? null
@@ -383,6 +383,7 @@ export class Router {
     if (near !== null) {
       return { ...near.value, shard: routed.shard, servedBy: near.servedBy };
     }
+    routed.needsMajority = !(takesAnyAge(consistency) && majorities.lacksMajority(routed.shard));
     const { value, servedBy } = await this.#retries.run(routed, async (target) => {
       const { shard, context } = routed;
       if (target !== nodeId) {

@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { ShardId } from "../../../cluster/types.ts";
 import { ServiceError } from "../../../server/base/api/errors.ts";
+import { pause } from "../../../server/base/runtime/timers.ts";
 import type { ClusterNode } from "../../../server/node/cluster-node.ts";
 import { make } from "../../support/shard-harness.ts";
 import { ScriptedCluster } from "./scripted-cluster.ts";
@@ -130,6 +131,43 @@ test("requests to shards without a majority fail within a second and name the mi
       }
     }
   }
+});
+
+/** Leaves one follower of a shard alive. `via` is a node without a replica of that shard. */
+async function withLastVoter() {
+  const { cluster, keys } = await fiveNodes();
+  await cluster.pass(1000);
+  const [shard, key] = [...keys][0] ?? assert.fail();
+  const voters = cluster.node("n1").router.table.voters.get(shard) ?? [];
+  const last = voters.find((id) => id !== cluster.node("n1").leaders.leader(shard)) ?? "";
+  const via = names.find((name) => !voters.some((id) => id === name)) ?? "";
+  voters.filter((id) => id !== last).forEach((id) => cluster.machine(id).end("killed"));
+  await cluster.pass(5000);
+  return { cluster, key, last, via };
+}
+
+test("a write to a shard without a majority is not done, however slow its last voter is", async () => {
+  const { cluster, key, last, via } = await withLastVoter();
+  cluster.machine(last).pause();
+  const answers: Answer[] = [];
+  send(cluster, via, key, write(key, cluster, via), answers);
+  await cluster.until(() => answers.length > 0, 20_000);
+  const error = answers[0]?.error;
+  assert.equal(error instanceof ServiceError && error.code, "no_leader");
+});
+
+test("a stale read waits for the last voter of a shard", async () => {
+  const { cluster, key, last, via } = await withLastVoter();
+  const { localReads, env } = cluster.node(last);
+  const serve = localReads.read.bind(localReads);
+  localReads.read = (...given) => pause(env.timers, 600).then(() => serve(...given));
+  const query = { type: "get", key: Buffer.from(key) } as const;
+  const readStale = ({ router }: ClusterNode) =>
+    router.query(query.key, query, { type: "stale" }, cluster.context(via));
+  const answers: Answer[] = [];
+  send(cluster, via, key, readStale, answers);
+  await cluster.until(() => answers.length > 0, 20_000);
+  assert.equal(answers[0]?.error, null);
 });
 
 test("idle shards of a paused node have new leaders within 2 s, and every node knows them", async () => {

@@ -232,6 +232,16 @@ test("a row that throws only when it is written after the answer halts the shard
   assert.equal(await operator.get("n1", key), "acknowledged");
 });
 
+test("a write to a halted shard is not done, however slow its leader is", async (context) => {
+  const { cluster, key, execute, poison } = await start(context, 3);
+  await poison();
+  const leader = cluster.node("n1").leaders.leader(shard) ?? assert.fail();
+  const via = leader === "n1" ? "n2" : "n1";
+  cluster.machine(leader).pause();
+  const answer = await execute(via, make.put(key, "later"));
+  assert.equal(answer instanceof ServiceError && answer.code, "no_leader");
+});
+
 test("no replica gives up its data while all have halted", async (context) => {
   const { cluster, poison } = await start(context, 3);
   await poison();
