@@ -235,6 +235,7 @@ function accessOf(options: ClusterNodeOptions, env: NodeEnv, meta: () => MetaSha
     bootstrapHash: options.bootstrapHash,
     isRecovering: env.config.recoverAdministrator,
     confirm: () => meta().confirm(),
+    loss: () => meta().loss(),
     propose: (command, once) =>
       (once ?? meta()).changeAccess({ ...command, id: `${env.origin}/${++changes}` }),
     wallClock: env.wallClock,

@@ -20,9 +20,10 @@ import type { Recovery } from "../../storage/commands/recovery.ts";
 import type { RestoreMark } from "../../storage/commands/restore-commands.ts";
 import type { MetaStateMachine } from "../../storage/meta/meta-state-machine.ts";
 import type { IdempotencyKey } from "../../storage/commands/commands.ts";
-import { ignoreServiceError, notStarted } from "../base/api/errors.ts";
+import { ignoreServiceError, notStarted, type ServiceError } from "../base/api/errors.ts";
 import type { KeyedChange, MetaDecision } from "../base/api/meta-changes.ts";
 import { ownContext } from "../base/api/service.ts";
+import { lossOf } from "./failures.ts";
 import { KeyedMetaChange } from "./keyed-changes.ts";
 import type { LeaderTable } from "./leader-table.ts";
 import type { LocalReads } from "./local-reads.ts";
@@ -176,6 +177,11 @@ export class MetaShard {
       await leaders.changed(metaShard, pauseMs);
     }
     return this.#hasLastState;
+  }
+
+  /** Returns the error that names the missing voters or the halt of the meta shard, or null. */
+  loss(): ServiceError | null {
+    return lossOf(metaShard, this.#options.majorities);
   }
 
   /**

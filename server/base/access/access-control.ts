@@ -42,6 +42,8 @@ interface AccessControlOptions {
    * call. Resolves to false if the meta shard does not confirm that in time.
    */
   readonly confirm: () => Promise<boolean>;
+  /** Returns the error that names an outage of the meta shard, or null. */
+  readonly loss?: () => ServiceError | null;
   /** Proposes a change to the meta shard. */
   readonly propose: (
     command: Omit<AccessCommand, "id">,
@@ -343,7 +345,7 @@ export class AccessControl {
   /** Like `catchUp`, but rejects if the meta shard does not answer in time. */
   async confirm(): Promise<void> {
     if (!(await this.catchUp())) {
-      throw notConfirmed();
+      throw this.#options.loss?.() ?? notConfirmed();
     }
   }
 

@@ -52,7 +52,9 @@ export class Closures {
   /** Returns the record with all changes that were made before the call. */
   async read(): Promise<Closure | null> {
     if (!(await this.#core.meta.confirm())) {
-      throw new ServiceError("no_leader", "the meta shard does not answer");
+      throw (
+        this.#core.meta.loss() ?? new ServiceError("no_leader", "the meta shard does not answer")
+      );
     }
     return this.#core.meta.closure;
   }

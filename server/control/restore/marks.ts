@@ -29,7 +29,7 @@ export function recoveryEra({ meta }: NodeCore): number {
 /** Returns the mark with all changes that were made before the call. */
 export async function readMark({ access, meta }: NodeCore): Promise<RestoreMark | null> {
   if (!(await access.catchUp())) {
-    throw new ServiceError("no_leader", "the meta shard does not answer");
+    throw meta.loss() ?? new ServiceError("no_leader", "the meta shard does not answer");
   }
   return meta.restore;
 }

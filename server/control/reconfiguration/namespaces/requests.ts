@@ -13,7 +13,7 @@ import {
 import { votingNodes } from "../../../../cluster/sharding/readers.ts";
 import type { NodeId, ShardId } from "../../../../cluster/types.ts";
 import type { MapCommand, MetaOutcome } from "../../../../storage/commands/meta-commands.ts";
-import { notStarted, ServiceError } from "../../../base/api/errors.ts";
+import { isOfOutage, notStarted, ServiceError } from "../../../base/api/errors.ts";
 import type { KeyedChange, MapChangeCommand } from "../../../base/api/meta-changes.ts";
 import type { DeletionOptions, NamespaceOperations } from "../../../base/api/namespaces.ts";
 import { WriteTracker } from "../../../base/api/writes.ts";
@@ -213,6 +213,9 @@ export class NamespaceRequests implements NamespaceOperations {
       );
       if (outcome instanceof ServiceError) {
         failure = failure.code === "outcome_unknown" ? failure : outcome;
+        if (isOfOutage(failure)) {
+          throw failure;
+        }
       } else if (outcome.type === "refused") {
         throw new ServiceError("cluster_refuses", outcome.reason);
       } else if (outcome.type === "changed") {
