@@ -1,4 +1,4 @@
-import { type ErrorCode, isOfHalt, ServiceError } from "../../base/api/errors.ts";
+import { type ErrorCode, isOfHalt, isOfOutage, ServiceError } from "../../base/api/errors.ts";
 import type { HeldPart, RequestContext } from "../../base/api/service.ts";
 import type { WorkObserver } from "../../base/api/work-observer.ts";
 import type { Semaphore } from "../../base/runtime/semaphore.ts";
@@ -21,6 +21,8 @@ export interface TransferOptions {
   readonly era: () => number;
   readonly work: Pick<WorkObserver, "onLarge"> | null;
   readonly clock: () => number;
+  /** The time at which this transfer has begun. */
+  readonly startedMs: number;
   readonly timers: Timers;
 }
 
@@ -40,21 +42,25 @@ const pauseMsMax = 500;
 
 /**
  * Runs one step of a transfer, and repeats it after errors that may pass. A client can repeat a
- * small request, but a transfer would lose all its work. `part` counts the memory of each attempt.
+ * small request, but a transfer would lose all its work. So it waits for missing voters only as
+ * long as it has worked. `part` counts the memory of each attempt.
  */
 export async function withRetries<T>(
-  { clock, timers }: Pick<TransferOptions, "clock" | "timers">,
+  { clock, timers, startedMs }: Pick<TransferOptions, "clock" | "timers" | "startedMs">,
   call: Call,
   part: HeldPart,
   step: (context: RequestContext) => Promise<T>,
 ): Promise<T> {
-  const endMs = clock() + timeoutsMax * call.timeoutMs;
+  const beganMs = clock();
+  const patienceMs = timeoutsMax * call.timeoutMs;
+  const outageMs = Math.min(patienceMs, beganMs - startedMs);
   for (let pauseMs = 10; ; pauseMs = Math.min(pauseMsMax, 2 * pauseMs)) {
     try {
       return await step({ ...call.step(), hold: part.hold });
     } catch (error) {
       const mayPass =
         error instanceof ServiceError && transientCodes.has(error.code) && !isOfHalt(error);
+      const endMs = beganMs + (isOfOutage(error) ? outageMs : patienceMs);
       if (!mayPass || clock() + pauseMs >= endMs || !call.isOpen || call.closing.aborted) {
         throw error;
       }

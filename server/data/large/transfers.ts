@@ -18,7 +18,9 @@ import { Download } from "./download.ts";
 import type { TransferOptions } from "./retries.ts";
 import { tooLarge, Upload } from "./upload.ts";
 
-interface TransfersOptions extends Omit<TransferOptions, "gatekeeper" | "bytesMax" | "chunkSlots"> {
+type SharedOptions = Omit<TransferOptions, "startedMs">;
+
+interface TransfersOptions extends Omit<SharedOptions, "gatekeeper" | "bytesMax" | "chunkSlots"> {
   readonly sizes: SizeLimits;
   /** A name that no other process has or will have. The ids of uploads derive from it. */
   readonly origin: string;
@@ -32,7 +34,7 @@ const checkedBytesMin = 2 * 1024 * 1024;
 /** Checks the requests for large values, and starts their uploads and downloads. */
 export class Transfers implements LargeValues {
   readonly #gatekeeper: Gatekeeper;
-  readonly #options: TransfersOptions & TransferOptions;
+  readonly #options: TransfersOptions & SharedOptions;
   #ids = 0;
 
   constructor(gatekeeper: Gatekeeper, options: TransfersOptions) {
@@ -80,7 +82,7 @@ export class Transfers implements LargeValues {
     if (announcedBytes >= checkedBytesMin) {
       await checkRoom(announcedBytes);
     }
-    return new Upload(this.#options, request, call);
+    return new Upload(this.#optionsOfNew(), request, call);
   }
 
   async check(
@@ -110,6 +112,10 @@ export class Transfers implements LargeValues {
   download(request: DownloadRequest, call: Call): AsyncGenerator<Uint8Array, void> {
     const { start, end, large } = request;
     assert(start >= 0 && start <= end && end <= large.sizeBytes, "a range is outside its value");
-    return new Download(this.#options, request, call).pieces();
+    return new Download(this.#optionsOfNew(), request, call).pieces();
+  }
+
+  #optionsOfNew(): TransferOptions {
+    return { ...this.#options, startedMs: this.#options.clock() };
   }
 }
