@@ -1,7 +1,7 @@
 import type { ShardId } from "../../../cluster/types.ts";
 import type { ChangeEvent, Command } from "../../../storage/commands/commands.ts";
 import { latin1Of } from "../../../storage/disk/key-ranges.ts";
-import { ServiceError } from "../../base/api/errors.ts";
+import { isOfOutage, ServiceError } from "../../base/api/errors.ts";
 import { isOfClosedCluster } from "../../base/api/restores.ts";
 import {
   type Choices,
@@ -149,7 +149,10 @@ export class TakeRequests {
     }
   }
 
-  /** Tries to claim keys from each shard of the queue in turn, until one has some. */
+  /**
+   * Tries to claim keys from each shard of the queue in turn, until one has some. A lost shard is
+   * reported only if the others have none, because the queue may not be empty then.
+   */
   async #claim(
     request: TakeRequest,
     context: RequestContext,
@@ -165,11 +168,22 @@ export class TakeRequests {
     const shards = router.shardsOf(request.prefix);
     this.#rotation = (this.#rotation + rotationStep) % 1;
     const first = Math.floor(this.#rotation * shards.length);
+    let outage: ServiceError | null = null;
     for (const shard of [...shards.slice(first), ...shards.slice(0, first)]) {
-      const taken = await this.#takeFrom(shard, request, context, onUnsettled);
-      if (taken.length > 0) {
-        return taken;
+      try {
+        const taken = await this.#takeFrom(shard, request, context, onUnsettled);
+        if (taken.length > 0) {
+          return taken;
+        }
+      } catch (error) {
+        if (!isOfOutage(error)) {
+          throw error;
+        }
+        outage = error;
       }
+    }
+    if (outage !== null) {
+      throw outage;
     }
     // A key may have moved to a shard that had already answered.
     return router.lastMove === lastMove ? [] : this.#claim(request, context, onUnsettled);
