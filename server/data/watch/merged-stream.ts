@@ -106,7 +106,8 @@ export class MergedStream implements ChangeSink, WatchStream {
 
   /**
    * Switches away from replicas that get no changes. Fails the stream if a shard has had no working
-   * replica at more than `checksMax` consecutive calls, and the request asks for that.
+   * replica at more than `checksMax` consecutive calls, and the request asks for that. A watch that
+   * has not been live yet does not wait for a lost shard.
    */
   checkHealth(isCurrent: WatchReader["isCurrent"], checksMax: number): void {
     const { access, request } = this.#options;
@@ -114,7 +115,12 @@ export class MergedStream implements ChangeSink, WatchStream {
       ? (this.#feeds.checkHealth(isCurrent) ?? this.#unread)
       : metaShard;
     this.#stalledChecks = stalled === null ? 0 : this.#stalledChecks + 1;
-    if (stalled !== null && this.#stalledChecks > checksMax && request.failsIfStalled === true) {
+    if (stalled === null || request.failsIfStalled !== true) {
+      return;
+    }
+    const isHopeless =
+      !this.#isLive && access.isLost?.(stalled) === true && access.standsAlone?.(stalled) !== true;
+    if (isHopeless || this.#stalledChecks > checksMax) {
       this.#failure = access.stallError(stalled);
       this.end();
     }

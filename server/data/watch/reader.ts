@@ -44,6 +44,8 @@ export interface WatchReader {
    * if it is cut off from its leader, or if that leader has lost its majority. Sends no message.
    */
   isCurrent(shard: ShardId): boolean;
+  /** Returns whether the shard lacks its majority or has halted. */
+  isLost?(shard: ShardId): boolean;
   /** Returns the error for a watch that gets no changes of a shard. */
   stallError(shard: ShardId): ServiceError;
   /**
@@ -124,6 +126,10 @@ export class NodeWatchReader implements WatchReader {
       localReads.keepsUp(shard) &&
       replicas.multiRaft.freshness.ageMs(replica) <= currentMsOf(env.config)
     );
+  }
+
+  isLost(shard: ShardId): boolean {
+    return this.#core.majorities.isLost(shard);
   }
 
   stallError(shard: ShardId): ServiceError {

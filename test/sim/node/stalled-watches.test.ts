@@ -115,6 +115,10 @@ test("watches fail on every kind of node while one shard has no majority, and re
     watch(cluster, name),
     watch(cluster, name, null, true),
   ]);
+  // A new watch does not wait for a shard that is known to be lost, unless a reader has a copy.
+  await cluster.pass(2000);
+  const waiting = rest.filter((_, at) => later.slice(3 * at, 3 * at + 3).some((it) => !it.error));
+  assert.deepEqual(waiting, [r1]);
   await allFail(cluster, later);
   assert.ok(later.every(({ isLive }) => !isLive));
 
