@@ -94,6 +94,11 @@ export function hasCode(error: unknown, ...codes: readonly string[]): error is F
   return error instanceof FlotillaError && codes.includes(error.code);
 }
 
+/** Returns whether a node has named missing voters or a halted shard as the cause of a failure. */
+export function isOfOutage({ problem = {} }: FailureDetails): boolean {
+  return "missing_voters" in problem || "is_halted" in problem;
+}
+
 /** Returns a handler for `catch`. It gives null for these codes, and throws any other error. */
 export function nullOn(...codes: readonly string[]): (error: unknown) => null {
   return (error) => {

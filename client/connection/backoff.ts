@@ -1,5 +1,5 @@
 import { pause } from "../base/cancellation.ts";
-import { hasCode, NotDoneError } from "../base/errors.ts";
+import { hasCode, NotDoneError, type FailureDetails } from "../base/errors.ts";
 import { now } from "../base/time.ts";
 import type { FailedAttempt } from "./failed-attempt.ts";
 import type { Endpoint } from "./nodes/endpoint.ts";
@@ -90,6 +90,9 @@ export class Backoff {
   readonly #endpoints: Endpoints;
   /** The end of the time for which the request may wait. Null if it does not wait. */
   readonly #waitEndMs: number | null;
+  readonly #givesUp: (failure: FailureDetails) => boolean;
+  /** Whether a failure of this round has been a reason to give up. */
+  #isHopeless = false;
   /** The nodes to which the client cannot connect with its settings. */
   #tlsFailures: Set<Endpoint> | null = null;
   #upgradeEndMs: number | null = null;
@@ -100,7 +103,13 @@ export class Backoff {
   /** When the call last took a newer token. */
   #renewedMs: number | null = null;
 
-  constructor(endpoints: Endpoints, waitEndMs: number | null = null) {
+  /** @param givesUp see `Caller.givesUp` */
+  constructor(
+    endpoints: Endpoints,
+    waitEndMs: number | null = null,
+    givesUp: (failure: FailureDetails) => boolean = () => false,
+  ) {
+    this.#givesUp = givesUp;
     this.#endpoints = endpoints;
     this.#waitEndMs = waitEndMs;
   }
@@ -136,8 +145,12 @@ export class Backoff {
       return Infinity;
     }
     this.#wasFull ||= isAtCapacity(failure.code);
+    this.#isHopeless ||= this.#givesUp(failure);
     if (this.tried.add(endpoint).size < count) {
       return 0;
+    }
+    if (this.#isHopeless) {
+      return Infinity;
     }
     this.tried.clear();
     this.tried.add(endpoint);

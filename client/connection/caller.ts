@@ -166,6 +166,8 @@ export class Caller {
   readonly combines: boolean;
   /** Receives the failure after which a call or a transfer tries again. */
   onRetry: ((failure: FailureDetails) => void) | null = null;
+  /** Returns whether a failure ends a call early, once all nodes have been asked. */
+  givesUp: (failure: FailureDetails) => boolean = () => false;
   /** If set, the nodes of any other cluster refuse the requests with `wrong_cluster`. */
   clusterId: string | null = null;
   readonly #timeout: Duration;
@@ -227,7 +229,7 @@ export class Caller {
     const signal = options.signal ?? undefined;
     const signals = signal === undefined ? [closing] : [signal, closing];
     const waitEndMs = request.waitMs ? now() + request.waitMs : null;
-    const backoff = new Backoff(this.endpoints, waitEndMs);
+    const backoff = new Backoff(this.endpoints, waitEndMs, this.givesUp);
     const choose = () => this.endpoints.choose(request.key ?? null, backoff.tried, request.isLocal);
     let mayCombine = this.combines && request.combine !== undefined;
     let hasKey = false;

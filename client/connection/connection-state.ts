@@ -10,7 +10,8 @@ export type ConnectionState =
 export interface ConnectionOptions {
   /**
    * Called when the client has lost contact with the cluster, and when it has contact again. A
-   * quick move to another node is not reported.
+   * quick move to another node is not reported. A watch reports its loss once more when it learns
+   * that a shard has stopped.
    */
   readonly onConnection?: ((state: ConnectionState) => unknown) | undefined;
 }
@@ -26,6 +27,7 @@ export class ConnectionReporter {
   #timer: Timer | null = null;
   #reason = "";
   #isReported = false;
+  #isExplained = false;
   #isEnded = false;
 
   constructor(listener: ConnectionOptions["onConnection"]) {
@@ -36,6 +38,7 @@ export class ConnectionReporter {
   connected(): void {
     this.#timer?.cancel();
     this.#timer = null;
+    this.#isExplained = false;
     if (this.#isReported && !this.#isEnded) {
       this.#isReported = false;
       callSafely(() => this.#listener?.({ isConnected: true }));
@@ -55,6 +58,16 @@ export class ConnectionReporter {
     this.#reason = reason;
     this.#timer?.cancel();
     this.#report();
+  }
+
+  /** Like `failed`. If the loss was reported before its cause was known, reports it once more. */
+  explain(cause: string): void {
+    this.failed(cause);
+    if (this.#isReported && !this.#isExplained) {
+      this.#isReported = false;
+      this.#report();
+    }
+    this.#isExplained = true;
   }
 
   #report(): void {

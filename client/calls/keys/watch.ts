@@ -3,6 +3,7 @@ import { stoppableBatches } from "../../base/cancellation.ts";
 import {
   FlotillaError,
   hasCode,
+  isOfOutage,
   moreInformative,
   NotDoneError,
   type FailureDetails,
@@ -184,8 +185,7 @@ async function* eventsOf(state: WatchState, giveUpMs: number): AsyncGenerator<Wa
         reporter.failed(message);
       } else {
         state.isSuspect ||= code === "no_leader";
-        // From now on, changes may happen in another cluster.
-        reporter[code === "writes_closed" ? "lost" : "failed"](best.message);
+        reportFailure(reporter, error, best.message);
         caller.endpoints.failed(endpoint);
       }
     }
@@ -194,6 +194,17 @@ async function* eventsOf(state: WatchState, giveUpMs: number): AsyncGenerator<Wa
       tried.clear();
       await sleep(endRound(state, failures), signal);
     }
+  }
+}
+
+function reportFailure(reporter: ConnectionReporter, error: unknown, reason: string): void {
+  if (error instanceof FlotillaError && isOfOutage(error)) {
+    reporter.explain(reason);
+  } else if (hasCode(error, "writes_closed")) {
+    // From now on, changes may happen in another cluster.
+    reporter.lost(reason);
+  } else {
+    reporter.failed(reason);
   }
 }
 

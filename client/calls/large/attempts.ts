@@ -84,7 +84,7 @@ export class TransferAttempts {
   constructor(caller: Caller, key: Uint8Array, options: CallOptions) {
     this.#caller = caller;
     this.#key = key;
-    this.#backoff = new Backoff(caller.endpoints);
+    this.#backoff = new Backoff(caller.endpoints, null, caller.givesUp);
     this.timeoutMs = milliseconds(options.timeout ?? caller.timeoutMs);
     this.signals = signalsOf(caller, options);
   }
@@ -111,7 +111,7 @@ export class TransferAttempts {
   advanced(): void {
     this.#sinceMs = now();
     this.#failures = 0;
-    this.#backoff = new Backoff(this.#caller.endpoints);
+    this.#backoff = new Backoff(this.#caller.endpoints, null, this.#caller.givesUp);
   }
 
   /** Records a failed attempt. Resolves to whether to try again, after a pause if one is due. */

@@ -1,5 +1,5 @@
 import type { FlotillaClient } from "../../api/flotilla.ts";
-import type { FailureDetails } from "../../base/errors.ts";
+import { isOfOutage, type FailureDetails } from "../../base/errors.ts";
 import { limit, now } from "../../base/time.ts";
 import { Caller } from "../../connection/caller.ts";
 import { paths } from "../../connection/http/wire.ts";
@@ -14,6 +14,8 @@ import { LocalTransport } from "./local-nodes.ts";
 const handshakeMs = 2000;
 /** Time for which calls are repeated without a note. An election takes less. */
 const quietMs = 2000;
+/** Shortest wait in an outage, because the nodes may not know yet that it has just ended. */
+const outageMsMin = 500;
 /** Time without a failure after which the next failure counts as a new one. */
 const failureGapMs = 10_000;
 
@@ -63,6 +65,7 @@ export async function callerFor(input: Input): Promise<Caller> {
     await transport.findNodes(caller.endpoints, Boolean(settings.token));
   }
   caller.onRetry = process.stderr.isTTY ? retryNotes() : null;
+  caller.givesUp = outageLimit();
   return caller;
 }
 
@@ -82,6 +85,23 @@ function newCaller(...parts: ConstructorParameters<typeof Caller>): Caller {
   } catch (error) {
     throw error instanceof TypeError ? new Error(error.message) : error;
   }
+}
+
+/**
+ * Returns a function for `Caller.givesUp`. A command waits for missing voters or a halted shard
+ * only as long as it has run before. So a new one ends soon, and a long one keeps its work.
+ */
+function outageLimit(): Caller["givesUp"] {
+  const connectedMs = now();
+  let [firstMs, lastMs] = [0, -Infinity];
+  return (failure) => {
+    if (!isOfOutage(failure)) {
+      return false;
+    }
+    firstMs = now() - lastMs > failureGapMs ? now() : firstMs;
+    lastMs = now();
+    return lastMs - firstMs >= Math.max(outageMsMin, firstMs - connectedMs);
+  };
 }
 
 /** Returns a function that tells a waiting person of each kind of failure that lasts, once. */

@@ -65,7 +65,7 @@ export class BatchSender {
         if (answer instanceof FlotillaError && answer.applied === "unknown") {
           operation.onUnknownOutcome?.();
         }
-        return isRetryable(answer);
+        return isRetryable(answer) && !this.#connection.caller.givesUp(answer);
       });
       deadlineMs = again.length < open.length ? now() + this.#timeoutMs : deadlineMs;
       // The batches share the user's limit, so one can wait long while the others get through.
@@ -186,7 +186,7 @@ function isUpload(operation: ImportOperation): boolean {
   return op === "put" && (large !== undefined || operation.value.length > bytesPerBatch);
 }
 
-function isRetryable(result: ImportResult): boolean {
+function isRetryable(result: ImportResult): result is FlotillaError {
   // An upgrade takes longer than an import should wait.
   return (
     result instanceof FlotillaError &&

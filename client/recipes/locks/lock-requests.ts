@@ -212,7 +212,7 @@ async function askUntilGranted<Result extends LockGrant>(
         !signal.aborted &&
         !isBusy &&
         isTransient(caller, error) &&
-        (errorReporter !== undefined || isBriefError(error));
+        (errorReporter !== undefined || (isBriefError(error) && !caller.givesUp(error)));
       best = isTemporary ? moreInformative(best, error) : null;
       failures = isTemporary ? failures + 1 : 0;
       if (isLast || !(isTemporary || isBusy)) {
