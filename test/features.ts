@@ -13,8 +13,8 @@ export const features: Readonly<Record<string, Feature>> = {
   },
   replication: {
     pattern:
-      /^cluster|raft\/|transport\/|^network\/|chaos\/|kill|broken-nodes|restart|lagging|leader|lease|long-log|quiet-links/,
-    gate: ["cluster"],
+      /^cluster|raft\/|transport\/|^network\/|chaos\/|kill|broken-nodes|outage|restart|lagging|leader|lease|long-log|quiet-links/,
+    gate: ["cluster", "e2e/outage-routes", "e2e/outage-commands"],
   },
   durability: {
     pattern:

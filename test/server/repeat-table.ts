@@ -397,7 +397,7 @@ const cluster: Record<string, Entry> = {
 
 const bodyOf = (...records: readonly BackupRecord[]) => Buffer.concat(records.map(blockOf));
 
-function outlineOf(backupId: string, keyCount = 0): Buffer {
+export function outlineOf(backupId: string, keyCount = 0): Buffer {
   const source = { clusterId: "c", takenAtMs: 0, featureLevel: 7, revision: Revision(9) };
   return bodyOf(
     { type: "begin", backupId, ...source, shards: [] },
@@ -405,7 +405,7 @@ function outlineOf(backupId: string, keyCount = 0): Buffer {
   );
 }
 
-function recordOf(name: string): Buffer {
+export function recordOf(name: string): Buffer {
   const revisions = { version: 1, createRevision: Revision(1), modRevision: Revision(1) };
   const content = { key: Buffer.from(name), value: Buffer.from("old"), contentType: "" };
   const time = { ttlMs: null, remainingMs: null, group: null };
