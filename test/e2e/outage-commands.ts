@@ -70,8 +70,7 @@ export const commandCases: Readonly<Record<string, Partial<Record<CommandNeed, s
   compact: { change: ["NODE"] },
   restore: { all: ["earlier --prefix BAD --on-conflict overwrite"], change: ["earlier"] },
   promote: { change: ["--without-target"] },
-  // It changes shard 0 before the others, so it can be done in part.
-  switchover: { reports: ["--undo --without-standby"] },
+  switchover: { all: ["--undo --without-standby"] },
   "namespace create": { change: ["other"] },
   "namespace delete": { change: ["other --yes"] },
   "leaders set": { change: ["default"] },

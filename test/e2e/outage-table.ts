@@ -309,6 +309,8 @@ const views: Record<string, readonly Case[]> = {
   getHealth: [nothing("GET /v1/health")],
   getStandby: [meta("GET /v1/restores/standby")],
   getSwitchover: [meta("GET /v1/restores/switchover")],
+  // It must not close a cluster that it cannot close completely.
+  stepSwitchover: [all("POST /v1/restores/switchover?action=close&standby_id=0123456789abcdef")],
   takeBackup: [needing("majorities")("POST /v1/backups")],
 };
 
@@ -350,7 +352,6 @@ const changes: Record<string, readonly Case[]> = {
   drainMachine: [change(({ machine }) => [`POST /v1/machines/${machine}/drain`])],
   removeMachine: [change(({ machine }) => [`DELETE /v1/machines/${machine}`])],
   undrainMachine: [change(({ machine }) => [`POST /v1/machines/${machine}/undrain`])],
-  stepSwitchover: [change("POST /v1/restores/switchover?action=close&standby_id=0123456789abcdef")],
 };
 
 /** The cases by `operationId`. A route that takes its name as `key64` has those of its twin. */

@@ -9,6 +9,7 @@ import { isDataShard, isUnfilled } from "../../../cluster/sharding/shard-changes
 import {
   type Closure,
   gateOf,
+  isClosedForWrites,
   isAfterPromotion,
   isReplaced,
   isShut,
@@ -20,6 +21,7 @@ import type { ClosureRequest } from "../../base/api/restores.ts";
 import { ownContext } from "../../base/api/service.ts";
 import type { WritingContext } from "../../base/api/writes.ts";
 import { requireFeature } from "../../data/keyspace/shard-rules.ts";
+import { lossOf } from "../../routing/failures.ts";
 import type { NodeCore } from "../../routing/node-core.ts";
 import { eachShard } from "../backup/continuous/observed-cluster.ts";
 import { recoveryEra } from "./marks.ts";
@@ -62,10 +64,13 @@ export class Closures {
   /** Changes the record first, and then the shards. */
   async change(request: ClosureRequest, context: WritingContext): Promise<Closure> {
     requireFeature(this.#core.router, "switchover", "a switchover");
-    const closure = await this.#replace(
-      (now) => closureAfter(now, request, recoveryEra(this.#core)),
-      context,
-    );
+    const closure = await this.#replace((now) => {
+      const next = closureAfter(now, request, recoveryEra(this.#core));
+      if (!isClosedForWrites(now) && isClosedForWrites(next)) {
+        this.#requireAllShards();
+      }
+      return next;
+    }, context);
     if (closure.phase !== "closing" && closure.phase !== "opening") {
       return closure;
     }
@@ -187,6 +192,17 @@ export class Closures {
     const own = ownContext(context.deadlineMs);
     await eachShard(shards, (id) => this.#core.router.executeShard(id, gate, own));
     await eachShard(namespaces, (id) => this.#namespaces.load(id, gate, context));
+  }
+
+  /** A step that cannot reach all gates would leave the working shards closed. */
+  #requireAllShards(): void {
+    const { shards, namespaces } = this.#shardsWithGates();
+    for (const shard of [...shards, ...namespaces]) {
+      const loss = lossOf(shard, this.#core.majorities);
+      if (loss !== null) {
+        throw loss;
+      }
+    }
   }
 
   #shardsWithGates() {
