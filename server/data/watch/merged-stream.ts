@@ -115,12 +115,12 @@ export class MergedStream implements ChangeSink, WatchStream {
       ? (this.#feeds.checkHealth(isCurrent) ?? this.#unread)
       : metaShard;
     this.#stalledChecks = stalled === null ? 0 : this.#stalledChecks + 1;
-    if (stalled === null || request.failsIfStalled !== true) {
+    if (stalled === null) {
       return;
     }
     const isHopeless =
       !this.#isLive && access.isLost?.(stalled) === true && access.standsAlone?.(stalled) !== true;
-    if (isHopeless || this.#stalledChecks > checksMax) {
+    if ((isHopeless || this.#stalledChecks > checksMax) && request.failsIfStalled === true) {
       this.#failure = access.stallError(stalled);
       this.end();
     }
