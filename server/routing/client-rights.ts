@@ -54,31 +54,16 @@ export class ClientRights {
   }
 
   /**
-   * Returns whether the client of a forwarded request still has the right to it. If the other node
-   * knows newer users and roles than this node, the result is a promise. The promise rejects if
-   * this node cannot receive the newer users and roles now, or lacks the request's namespace.
+   * Returns whether the client of a forwarded request still has the right to it, or null if this
+   * node lacks the request's namespace.
    */
-  holds(request: ForwardRequest): boolean | Promise<boolean> {
+  holds(request: ForwardRequest): boolean | null {
     if (request.client === "") {
       return true;
     }
-    const client = parse(request.client);
-    return client.epoch > this.#access.state.epoch
-      ? this.#holdsLater(request, client)
-      : this.#holds(request, client);
-  }
-
-  async #holdsLater(request: ForwardRequest, client: Client): Promise<boolean> {
-    await this.#access.catchUp();
-    if (client.epoch > this.#access.state.epoch) {
-      throw new ServiceError("no_leader", "this node has not received the latest users and roles");
-    }
-    return this.#holds(request, client);
-  }
-
-  #holds(request: ForwardRequest, { author, tokenId, epoch }: Client): boolean | Promise<never> {
-    if (epoch === this.#access.state.epoch) {
-      // The other node has checked the request with the same users and roles.
+    const { author, tokenId, epoch } = parse(request.client);
+    if (epoch >= this.#access.state.epoch) {
+      // The other node has checked the request with the same users and roles, or with newer ones.
       return true;
     }
     const principal = this.#access.forwarded(author, tokenId);
@@ -86,12 +71,9 @@ export class ClientRights {
       return principal !== null;
     }
     try {
-      const isAllowed = isNamespace(request.shard)
+      return isNamespace(request.shard)
         ? this.#inNamespace(principal, request)
         : denialOf(principal, request) === null;
-      return (
-        isAllowed ?? Promise.reject(new ServiceError("no_leader", "this node lacks the namespace"))
-      );
     } catch (error) {
       if (error instanceof CodecError) {
         // This node cannot decode the request, which comes from a newer release. The request server

@@ -82,11 +82,8 @@ export class RequestServer {
       return this.#reply(from, request, reply);
     }
     const isAllowed = this.#options.rights.holds(request);
-    if (isAllowed instanceof Promise) {
-      isAllowed.then(
-        (later) => this.#serve(from, request, later),
-        () => this.#respond(from, request, "not_ready", nothing),
-      );
+    if (isAllowed === null) {
+      this.#respond(from, request, "not_ready", nothing);
     } else {
       this.#serve(from, request, isAllowed);
     }

@@ -142,8 +142,7 @@ export async function startScene(context: TestContext, fault: Fault) {
   const ask = (via: number, sent: Sent) => send(alive[via % alive.length]?.url ?? "", token, sent);
 
   const strike = async (): Promise<void> => {
-    // This read makes a node catch up with shard 0. A leader that lacks the last change of users
-    // serves no other node until it has it.
+    // This read makes a node catch up with shard 0, so that all nodes know the same users.
     for (const via of alive.keys()) {
       assert.equal((await ask(via, ["GET /v1/restores/standby"])).status, 200);
     }

@@ -272,15 +272,13 @@ describe("a node that executes a forwarded request", () => {
     assert.equal(leader.rights.holds({ ...write, client: later }), false);
   });
 
-  test("receives newer users and roles first, and refuses if it cannot", async () => {
+  test("needs no meta shard for a request that was checked with newer users and roles", async () => {
     const { caller, leader, bob } = await start();
+    leader.cut();
     await must(caller.access, nodeItself, role("write"));
     const client = caller.rights.describe(caller.access.principalOf(bob.token) ?? anyone);
-    assert.equal(await leader.rights.holds({ ...write, client }), true);
-    await must(caller.access, nodeItself, role("write"));
-    const newer = caller.rights.describe(caller.access.principalOf(bob.token) ?? anyone);
-    leader.cut();
-    await assert.rejects(Promise.resolve(leader.rights.holds({ ...write, client: newer })));
+    assert.ok(caller.access.state.epoch > leader.access.state.epoch);
+    assert.equal(leader.rights.holds({ ...write, client }), true);
   });
 
   test("knows clients without a user, and trusts requests of nodes", async () => {
