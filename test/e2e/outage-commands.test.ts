@@ -17,8 +17,9 @@ test("each command has a case for outages", () => {
 
 /** Time after which the client asks another node. */
 const attemptMs = 2000;
+/** The timeout of a command without `--timeout`. */
+const usualTimeoutMs = 10_000;
 
-/** A command that tries until this timeout is ended long before, and fails the test. */
 const optionsOf = ({ folder, urls, token }: Scene) => ({
   cwd: folder,
   timeoutMs: limits.stepMs,
@@ -27,7 +28,6 @@ const optionsOf = ({ folder, urls, token }: Scene) => ({
     ...contextsIn(folder),
     FLOTILLA_ENDPOINTS: urls.join(),
     FLOTILLA_TOKEN: token,
-    FLOTILLA_TIMEOUT: "1m",
   },
 });
 
@@ -74,6 +74,9 @@ async function judge(context: TestContext, scene: Scene, need: CommandNeed, line
   if (need === "reports" || (need === "change" && !isRefusal)) {
     return null;
   }
+  if (performance.now() - startedMs >= usualTimeoutMs && isRefusal) {
+    return `it has tried until its timeout: ${said}`;
+  }
   // On a busy machine, the command may give up an attempt. Its outcome is really unknown then.
   const mayHaveGivenUp =
     performance.now() - startedMs > attemptMs && stderr.includes("one attempt has an unknown");
@@ -112,5 +115,9 @@ for (const [what, fault, options] of faults) {
       ...(await complaintsOf(tasksOf(true), fault.kind === "meta" ? 4 : 1)),
     ];
     assert.deepEqual(complaints, []);
+    const startedMs = performance.now();
+    const patient = ["put", `${scene.badTag}a`, "1", "--timeout=3s"];
+    assert.equal((await runFlotilla(patient, optionsOf(scene))).code, 5);
+    assert.ok(performance.now() - startedMs >= 2500, "a command does not use its --timeout");
   });
 }

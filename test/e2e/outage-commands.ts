@@ -24,7 +24,7 @@ export const commandCases: Readonly<Record<string, Partial<Record<CommandNeed, s
   del: { all: ["BADa", "--prefix wide --yes"] },
   "terraform versions": { some: ["state"] },
   "terraform restore": { some: ["state 1"] },
-  lock: { all: ["BADa -- true"] },
+  lock: { lasts: ["BADa -- true"], all: ["BADa --wait 0s -- true"] },
   elect: { lasts: ["BADa -- true"] },
   locks: { all: [""] },
   enqueue: { all: ["BADjobs/ job"] },

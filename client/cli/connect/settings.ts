@@ -65,7 +65,9 @@ export async function callerFor(input: Input): Promise<Caller> {
     await transport.findNodes(caller.endpoints, Boolean(settings.token));
   }
   caller.onRetry = process.stderr.isTTY ? retryNotes() : null;
-  caller.givesUp = outageLimit();
+  if (timeout === undefined) {
+    caller.givesUp = outageLimit();
+  }
   return caller;
 }
 
@@ -88,8 +90,9 @@ function newCaller(...parts: ConstructorParameters<typeof Caller>): Caller {
 }
 
 /**
- * Returns a function for `Caller.givesUp`. A command waits for missing voters or a halted shard
- * only as long as it has run before. So a new one ends soon, and a long one keeps its work.
+ * Returns a function for `Caller.givesUp`. Unless it was given a timeout, a command waits for
+ * missing voters or a halted shard only as long as it has run before. So a new one ends soon, and a
+ * long one keeps its work.
  */
 function outageLimit(): Caller["givesUp"] {
   const connectedMs = now();

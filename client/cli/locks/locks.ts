@@ -23,7 +23,7 @@ export async function lock(input: Input, connection: Connection): Promise<void> 
   await holdAndRun(
     input,
     connection,
-    {},
+    { outageReporter: new ErrorReporter("the wait for the lock") },
     () => {},
     (name) => {
       throw new Exit(exitCodes.preconditionFailed, `the lock ${name} was lost`);

@@ -5,6 +5,7 @@ import {
   afterChange,
   FlotillaError,
   hasCode,
+  isOfOutage,
   moreInformative,
   NotDoneError,
 } from "../../base/errors.ts";
@@ -45,13 +46,15 @@ export interface OwnedLock extends Fence {
   readonly owner: string;
 }
 
-/** The option with which a worker or a candidate waits through longer outages. */
+/** The options with which a wait reports longer outages. */
 export interface RetryOptions {
   /**
    * If set, the wait survives all transient errors, and reports them here. Otherwise only brief
    * ones.
    */
   readonly errorReporter?: ErrorReporter;
+  /** Learns that the wait goes on although the shard of the lock has stopped. */
+  readonly outageReporter?: ErrorReporter;
 }
 
 /** One request for a lock. */
@@ -212,7 +215,7 @@ async function askUntilGranted<Result extends LockGrant>(
         !signal.aborted &&
         !isBusy &&
         isTransient(caller, error) &&
-        (errorReporter !== undefined || (isBriefError(error) && !caller.givesUp(error)));
+        (errorReporter !== undefined || isBriefError(error));
       best = isTemporary ? moreInformative(best, error) : null;
       failures = isTemporary ? failures + 1 : 0;
       if (isLast || !(isTemporary || isBusy)) {
@@ -222,7 +225,8 @@ async function askUntilGranted<Result extends LockGrant>(
           : best;
       }
       if (isTemporary) {
-        errorReporter?.report(error);
+        const isStopped = error instanceof FlotillaError && isOfOutage(error);
+        (errorReporter ?? (isStopped ? options.outageReporter : undefined))?.report(error);
       }
       // A node at its limit of waiting requests answers at once.
       const isEarly = hasCode(error, "queue_empty") && now() - sentMs < waitMs / 2;
