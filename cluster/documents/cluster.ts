@@ -185,6 +185,7 @@ const loadSchema = Type.Object({
   ),
   reads: workSchema,
   writes: workSchema,
+  failed: Type.Optional(workSchema),
 });
 
 /** The answer to GET /v1/nodes. */
@@ -203,6 +204,7 @@ const intervalSchema = Type.Object({
   duration_ms: Type.Number(),
   reads: workSchema,
   writes: workSchema,
+  failed: Type.Optional(workSchema),
 });
 
 /** The answer to GET /v1/nodes/history. */

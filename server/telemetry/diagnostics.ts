@@ -47,6 +47,14 @@ const refusals: readonly ErrorCode[] = [
   "forbidden",
 ];
 
+/** Routes that monitoring calls. In an outage, theirs would be the only latency left. */
+const monitoringRoutes: ReadonlySet<string> = new Set([
+  "/metrics",
+  "/livez",
+  "/readyz",
+  "/v1/nodes/targets",
+]);
+
 /** Provides health and metrics to the HTTP routes, and records each request. */
 export class Diagnostics implements RequestObserver {
   readonly #options: DiagnosticsOptions;
@@ -126,7 +134,10 @@ export class Diagnostics implements RequestObserver {
     const seconds = answer.durationMs / 1000;
     metrics.httpRequest(answer.method, answer.route, answer.code, seconds);
     if (!answer.isLasting) {
-      metrics.instruments.httpLatencySeconds.observe({ method: answer.method }, seconds);
+      // Refusals are quick, so an outage would lower the latency.
+      if (answer.code !== 503 && !monitoringRoutes.has(answer.route)) {
+        metrics.instruments.httpLatencySeconds.observe({ method: answer.method }, seconds);
+      }
       this.#slow.note(answer.durationMs, () => describeSlow(answer));
     }
     if (logsRequests()) {

@@ -23,7 +23,7 @@ export function declareHttp(declare: MetricDeclarations<{ readonly parts: HttpPa
     ),
     httpLatencySeconds: declare.histogram(
       "http_latency_seconds",
-      "Duration of the requests, except streams, transfers of large values and requests that wait on purpose.",
+      "Duration of the requests, except streams, transfers of large values, requests that wait on purpose, refusals with 503, probes and scrapes.",
       requestSeconds,
       ["method"],
     ),
@@ -34,7 +34,7 @@ export function declareHttp(declare: MetricDeclarations<{ readonly parts: HttpPa
     ),
     etcdRequestSeconds: declare.histogram(
       "etcd_request_duration_seconds",
-      "Duration of the calls to the etcd ports, except streams.",
+      "Duration of the calls to the etcd ports, except streams and those that end as unavailable.",
       requestSeconds,
       ["method"],
     ),

@@ -8,6 +8,7 @@ import type { BackupStatus } from "../base/api/backups.ts";
 import type { Budget } from "../base/budget/budget.ts";
 import type { Usage } from "../base/budget/usage.ts";
 import type { WatchService } from "../data/watch/service.ts";
+import type { Majorities } from "../routing/majorities.ts";
 import type { MetaShard } from "../routing/meta-shard.ts";
 import { counts, diskSeconds, outageSeconds, requestSeconds, sizeBytes } from "./buckets.ts";
 import {
@@ -34,6 +35,7 @@ export interface ScrapeState extends NodeSnapshot {
   /** The node's whole `ClusterNode`. To read another of its parts, name that part here. */
   readonly parts: QueueParts & {
     readonly budget: Budget;
+    readonly majorities: Majorities;
     readonly meta: MetaShard;
     readonly multiRaft: MultiRaft;
     readonly replicas: { readonly store: DatabaseLogStore };
@@ -68,6 +70,7 @@ export function declareAll(declare: MetricDeclarations<ScrapeState>) {
     ...declareReconfigurations(declare),
     ...declareNamespaces(declare),
     ...declareShards(declare),
+    ...declareOutages(declare),
     ...declareReplicas(declare),
     ...declareLag(declare),
     ...declareConsensus(declare),
@@ -122,6 +125,12 @@ function declareKeyValue(declare: MetricDeclarations<ScrapeState>) {
       "Duration of these operations, including forwarding and retries.",
       requestSeconds,
       ["op", "consistency"],
+    ),
+    failedOperationSeconds: declare.histogram(
+      "failed_operation_duration_seconds",
+      "Duration of those among them that failed with an error of the status 5xx.",
+      requestSeconds,
+      ["op"],
     ),
     valueBytes: declare.histogram(
       "value_size_bytes",
@@ -285,6 +294,25 @@ function declareShards(declare: MetricDeclarations<ScrapeState>) {
       "digest_mismatches_total",
       "How often this node found replicas of the shard that differ at the same applied index. Must stay 0.",
       ["shard"],
+    ),
+  };
+}
+
+function declareOutages(declare: MetricDeclarations<ScrapeState>) {
+  return {
+    shardHalted: declare.computed(
+      "shard_halted",
+      "1 for each shard in use that refuses requests, because its replicas have halted. Other shards have no series.",
+      ["shard"],
+      ({ map, parts }) =>
+        (map?.shards ?? [])
+          .filter((shard) => isInUse(shard) && parts.majorities.haltOf(shard.id) !== null)
+          .map(({ id }) => [id, 1]),
+    ),
+    slowestFailoverSeconds: declare.plainComputed(
+      "slowest_failover_seconds",
+      "Duration of the slowest failover of the last two minutes after which this node led, or 0. Hand-overs do not count.",
+      ({ observer, nowMs }) => observer.slowestFailoverMs(nowMs) / 1000,
     ),
   };
 }

@@ -1,14 +1,12 @@
 import { hasFeature } from "../../cluster/feature-level.ts";
 import type { NodeId } from "../../cluster/types.ts";
 import { decodeJson, shape } from "../base/api/json-shape.ts";
-import { isWork, type NodeLoad, type WorkCount } from "../base/api/node-load.ts";
+import { isWork, type NodeWork, workWithout } from "../base/api/node-load.ts";
 import type { NodeCore } from "../routing/node-core.ts";
 import { bytesForm, type PeerCall } from "../routing/peer-calls.ts";
 
-type Work = Pick<NodeLoad, "reads" | "writes">;
-
 /** The operations that a node has answered during some seconds. */
-export interface LoadInterval extends Work {
+export interface LoadInterval extends NodeWork {
   /** Time since the end of the interval. Unlike a time of day, it needs no common clock. */
   readonly ageMs: number;
   readonly durationMs: number;
@@ -22,7 +20,7 @@ interface LoadHistoryOptions extends Pick<NodeCore, "peers" | "levelOf"> {
   /** Returns all nodes of the cluster map, also this one. */
   readonly members: () => readonly NodeId[];
   /** Returns the operations since the start of this process. */
-  readonly work: () => Work;
+  readonly work: () => NodeWork;
   readonly clock: () => number;
 }
 
@@ -40,8 +38,14 @@ interface ReceivedIntervals {
   readonly intervals: readonly LoadInterval[] | null;
 }
 
-const { number, object } = shape;
-const isInterval = object({ ageMs: number, durationMs: number, reads: isWork, writes: isWork });
+const { number, object, optional } = shape;
+const isInterval = object({
+  ageMs: number,
+  durationMs: number,
+  reads: isWork,
+  writes: isWork,
+  failed: optional(isWork),
+});
 
 const historyCall: PeerCall<Uint8Array, readonly LoadInterval[]> = {
   kind: "history",
@@ -61,7 +65,7 @@ const historyCall: PeerCall<Uint8Array, readonly LoadInterval[]> = {
  */
 export class LoadHistory {
   readonly #options: LoadHistoryOptions;
-  readonly #samples: (Work & { readonly atMs: number })[] = [];
+  readonly #samples: (NodeWork & { readonly atMs: number })[] = [];
   #round: {
     readonly atMs: number;
     readonly answers: Promise<[NodeId, ReceivedIntervals][]>;
@@ -121,14 +125,11 @@ export class LoadHistory {
         return {
           ageMs: Math.round(nowMs - end.atMs),
           durationMs: Math.round(end.atMs - start.atMs),
-          reads: between(start.reads, end.reads),
-          writes: between(start.writes, end.writes),
+          reads: workWithout(end.reads, start.reads),
+          writes: workWithout(end.writes, start.writes),
+          ...(start.failed && end.failed && { failed: workWithout(end.failed, start.failed) }),
         };
       })
       .filter(({ ageMs, durationMs: ms }) => ageMs < keptMs && ms > 0 && ms <= intervalMsMax);
   }
-}
-
-function between(start: WorkCount, end: WorkCount): WorkCount {
-  return { buckets: end.buckets.map((count, at) => count - (start.buckets[at] ?? 0)) };
 }

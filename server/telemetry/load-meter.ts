@@ -1,7 +1,13 @@
 import { statSync } from "node:fs";
 import { performance } from "node:perf_hooks";
 import type { Query } from "../../storage/commands/queries.ts";
-import { loadBoundsMs, type NodeLoad, type WorkCount } from "../base/api/node-load.ts";
+import {
+  loadBoundsMs,
+  type NodeLoad,
+  type NodeWork,
+  type WorkCount,
+  workWithout,
+} from "../base/api/node-load.ts";
 import type { Config } from "../base/config/config.ts";
 import { ownMemoryBytes, processorLimit } from "../base/runtime/machine-limits.ts";
 import { measureProcessors } from "../base/runtime/processors.ts";
@@ -52,11 +58,15 @@ export function measureLoad(
 }
 
 /** Counts the operations that this node has answered since its start. */
-export function measureWork(into: Instruments): Pick<NodeLoad, "reads" | "writes"> {
-  const samples = into.operationSeconds.samples();
+export function measureWork(into: Instruments): NodeWork {
+  const all = into.operationSeconds.samples();
+  const failed = into.failedOperationSeconds.samples();
+  const served = (selects: (op: string) => boolean): WorkCount =>
+    workWithout(sumOf(all, selects), sumOf(failed, selects));
   return {
-    reads: sumOf(samples, (op) => reads.has(op)),
-    writes: sumOf(samples, (op) => !reads.has(op)),
+    reads: served((op) => reads.has(op)),
+    writes: served((op) => !reads.has(op)),
+    failed: sumOf(failed, () => true),
   };
 }
 

@@ -6,6 +6,9 @@ import type { NodeId, ShardId } from "../../cluster/types.ts";
  */
 export type OnLeader = (shard: ShardId, leader: NodeId, leaderlessMs: number | null) => void;
 
+/** Time for which a failover is reported, so that at least one scrape sees it. */
+const failoverShownMs = 2 * 60_000;
+
 /**
  * Measures over time for how long each shard had no leader, and for how long each member has been
  * behind its leader. The observer has no clock: callers pass the time as monotonic milliseconds.
@@ -13,6 +16,7 @@ export type OnLeader = (shard: ShardId, leader: NodeId, leaderlessMs: number | n
 export class ShardObserver {
   readonly #shards = new Map<ShardId, Watched>();
   readonly #onLeader: OnLeader;
+  #failovers: readonly Failover[] = [];
 
   constructor(onLeader: OnLeader) {
     this.#onLeader = onLeader;
@@ -30,12 +34,14 @@ export class ShardObserver {
    *
    * @param silentMs returns the time since data arrived from the old leader, which counts as part
    *   of the outage
+   * @param hasTakenOver whether this node has won the election, and no leader had asked it to run
    */
   leaderChanged(
     shard: ShardId,
     leader: NodeId | null,
     nowMs: number,
     silentMs: (oldLeader: NodeId) => number,
+    hasTakenOver = false,
   ): void {
     const watched = this.#of(shard, nowMs);
     if (watched.leader === leader) {
@@ -53,7 +59,20 @@ export class ShardObserver {
     watched.leaderlessMs += nowMs - since;
     // The duration is null for the first leader, because this node did not observe the shard before
     // it opened the replica.
-    this.#onLeader(shard, leader, watched.leaderChanges > 1 ? nowMs - since : null);
+    const durationMs = watched.leaderChanges > 1 ? nowMs - since : null;
+    if (hasTakenOver && durationMs !== null) {
+      const slower = this.#recentFailovers(nowMs).filter((each) => each.durationMs > durationMs);
+      this.#failovers = [...slower, { endMs: nowMs, durationMs }];
+    }
+    this.#onLeader(shard, leader, durationMs);
+  }
+
+  /**
+   * Returns the duration of the slowest recent failover that this node has ended, or 0. Only the
+   * new leader counts one, because any other node may merely have been cut off.
+   */
+  slowestFailoverMs(nowMs: number): number {
+    return Math.max(0, ...this.#recentFailovers(nowMs).map(({ durationMs }) => durationMs));
   }
 
   /** Returns the totals since the replica opened. */
@@ -99,6 +118,10 @@ export class ShardObserver {
     return behind;
   }
 
+  #recentFailovers(nowMs: number): readonly Failover[] {
+    return this.#failovers.filter(({ endMs }) => nowMs - endMs < failoverShownMs);
+  }
+
   #of(shard: ShardId, nowMs: number): Watched {
     let watched = this.#shards.get(shard);
     if (watched === undefined) {
@@ -128,6 +151,11 @@ export interface ShardFacts {
 interface LeaderLog {
   readonly lastIndex: number;
   readonly progress: ReadonlyMap<NodeId, { readonly matchIndex: number }>;
+}
+
+interface Failover {
+  readonly endMs: number;
+  readonly durationMs: number;
 }
 
 interface Watched {

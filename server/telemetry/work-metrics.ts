@@ -4,10 +4,15 @@ import { stepDescriptions, stepQueryForms } from "../../storage/commands/transac
 import type { HotKeys } from "./hot-keys.ts";
 import type { Instruments } from "./instruments.ts";
 import type { Metrics } from "./metrics.ts";
+import { errorDefinitions } from "../base/api/errors.ts";
 import type { LargeWork, TransactionOutcome, WorkObserver } from "../base/api/work-observer.ts";
 
 const transactionSteps = new Set(Object.keys({ ...stepDescriptions, ...stepQueryForms }));
 const largeSteps = new Set(Object.keys({ ...largeDescriptions, ...largeQueryForms }));
+/** The results with which the cluster has failed. A missing key or a false condition is none. */
+const failures: ReadonlySet<string> = new Set(
+  Object.entries(errorDefinitions).flatMap(([code, { status }]) => (status >= 500 ? code : [])),
+);
 
 /** Records operations, proposals, forwarded requests and reads as metrics, and finds hot keys. */
 export class WorkMetrics implements WorkObserver {
@@ -36,6 +41,9 @@ export class WorkMetrics implements WorkObserver {
     }
     this.#into.operations.inc({ op, result }, 1);
     this.#into.operationSeconds.observe({ op, consistency }, durationMs / 1000);
+    if (failures.has(result)) {
+      this.#into.failedOperationSeconds.observe({ op }, durationMs / 1000);
+    }
   }
 
   onValue(op: string, bytes: number): void {

@@ -116,6 +116,9 @@ for (const [nodes, options] of [
           "m",
         ),
       );
+      assert.deepEqual(metrics.match(/^flotilla_shard_halted.*/gm), [
+        `flotilla_shard_halted{shard="${shard}"} 1`,
+      ]);
       assert.ok(lines.some((line) => /has halted.*increment.*a planted bug/.test(line)));
       assert.doesNotMatch(metrics + lines.join(), /424242/);
       await checkKeys("--stale");

@@ -56,6 +56,20 @@ test("a handover is a leader change, and an outage that lasts as long as the sil
   assert.equal(observer.facts(shard, 2000).leaderChanges, 2);
 });
 
+test("a failover counts on the node that took over, at any length, for two minutes", () => {
+  const { observer } = observed();
+  observer.leaderChanged(shard, n1, 500, () => 0, true);
+  assert.equal(observer.slowestFailoverMs(500), 0, "the first election");
+  observer.leaderChanged(shard, n2, 9000, () => 5000);
+  assert.equal(observer.slowestFailoverMs(9000), 0, "a hand-over, or this node was cut off");
+  observer.leaderChanged(shard, null, 10_000, () => 0);
+  observer.leaderChanged(shard, n1, 80_000, () => 0, true);
+  observer.leaderChanged(shard, null, 90_000, () => 0);
+  observer.leaderChanged(shard, n1, 90_100, () => 0, true);
+  const slowest = [91_000, 201_000, 211_000].map((nowMs) => observer.slowestFailoverMs(nowMs));
+  assert.deepEqual(slowest, [70_000, 100, 0]);
+});
+
 test("a replica that has left is forgotten, and may come back", () => {
   const { observer } = observed();
   observer.keepOnly(() => true);

@@ -4,8 +4,10 @@ import { NodeId, Revision } from "../../cluster/types.ts";
 import { decodeLoad, encodeLoad } from "../../server/base/api/node-load.ts";
 import type { ForwardCall, ForwardOutcome } from "../../server/routing/forwarder.ts";
 import { NodeLoads } from "../../server/routing/node-loads.ts";
+import { HotKeys } from "../../server/telemetry/hot-keys.ts";
 import { measureLoad } from "../../server/telemetry/load-meter.ts";
 import { Metrics } from "../../server/telemetry/metrics.ts";
+import { WorkMetrics } from "../../server/telemetry/work-metrics.ts";
 import { idleLoad } from "../support/loads.ts";
 import { PeerCalls } from "../../server/routing/peer-calls.ts";
 import { startServer } from "./support.ts";
@@ -64,6 +66,20 @@ test("the load counts reads and writes by their duration", () => {
   const { reads, writes } = measureLoad(instruments, null);
   assert.deepEqual(reads.buckets, [0, 0, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 2]);
   assert.deepEqual(writes.buckets, new Array(14).fill(1));
+});
+
+test("operations that end with 5xx count as failed, and not as reads or writes", () => {
+  const metrics = new Metrics();
+  const work = new WorkMetrics(metrics, new HotKeys({ clock: () => 0, random: () => 0 }));
+  work.onOperation("get", "linearizable", "ok", 2);
+  work.onOperation("get", "linearizable", "no_leader", 0.1);
+  work.onOperation("put", "linearizable", "precondition_failed", 2);
+  work.onOperation("put", "linearizable", "no_leader", 0.1);
+  work.onOperation("put", "linearizable", "outcome_unknown", 0.1);
+  const { reads, writes, failed } = measureLoad(metrics.instruments, null);
+  const one = [0, 0, ...new Array(12).fill(1)];
+  assert.deepEqual([reads.buckets, writes.buckets], [one, one]);
+  assert.deepEqual(failed?.buckets, new Array(14).fill(3));
 });
 
 test("GET /v1/nodes returns the load of each node", async () => {

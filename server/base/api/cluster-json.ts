@@ -71,6 +71,7 @@ function withApiNames(load: NodeLoad) {
     disk: disk && { ...disk, isLow: disk.isLow, neededBytes: disk.neededBytes },
     reads: { latencyBuckets: load.reads.buckets },
     writes: { latencyBuckets: load.writes.buckets },
+    failed: load.failed && { latencyBuckets: load.failed.buckets },
   };
 }
 

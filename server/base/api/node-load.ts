@@ -37,9 +37,11 @@ export interface NodeLoad {
   } | null;
   /** Equal for processes of one machine whose directories share a disk. Single nodes have none. */
   readonly diskId?: string | undefined;
-  /** Operations on keys and locks that this node has answered to clients. */
+  /** Operations on keys and locks that this node has answered to clients, except failed ones. */
   readonly reads: WorkCount;
   readonly writes: WorkCount;
+  /** Operations that ended with a status of 5xx. Earlier releases count them with the others. */
+  readonly failed?: WorkCount;
   /** The addresses at which the node serves namespaces to clients of etcd, if it has any. */
   readonly etcd?: readonly { readonly namespace: string; readonly address: string }[];
   /** The report for GET /v1/health, if it was asked for. Earlier releases send none. */
@@ -81,6 +83,14 @@ export interface WorkCount {
   readonly buckets: readonly number[];
 }
 
+/** The operations of a node. */
+export type NodeWork = Pick<NodeLoad, "reads" | "writes" | "failed">;
+
+/** Returns the operations of `all` that are not among `part`. */
+export function workWithout(all: WorkCount, part: WorkCount): WorkCount {
+  return { buckets: all.buckets.map((count, at) => count - (part.buckets[at] ?? 0)) };
+}
+
 /** Bounds of `WorkCount.buckets` in milliseconds. */
 export const loadBoundsMs = [0.5, 1, 2.5, 5, 10, 25, 50, 100, 250, 500, 1000, 2500, 5000] as const;
 
@@ -117,6 +127,7 @@ const isLoad = object({
   disk: nullable(object({ sizeBytes: number, freeBytes: number })),
   reads: isWork,
   writes: isWork,
+  failed: optional(isWork),
   etcd: optional(list(object({ address: string }))),
   version: optional(string),
   sizes: optional(list(object({ shard: number, keys: number, bytes: number }))),

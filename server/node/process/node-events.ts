@@ -32,8 +32,12 @@ export function telemetryEventsOf(
     },
     onLeaderChange: (shard, leader) => {
       const { cluster, observation } = built();
-      groups.onLeaderChange(leader, cluster.multiRaft.replica(shard));
-      observer.leaderChanged(shard, leader, clock(), (old) => observation.silenceMs(old));
+      const replica = cluster.multiRaft.replica(shard);
+      groups.onLeaderChange(leader, replica);
+      const hasTakenOver =
+        leader === config.nodeId && replica?.raft.status().wasAskedToCampaign === false;
+      const silenceMs = (old: NodeId): number => observation.silenceMs(old);
+      observer.leaderChanged(shard, leader, clock(), silenceMs, hasTakenOver);
     },
     onHandOver: (_shard, reason) => groups.onHandOver(reason),
     onPeerConnected: (peer) => recorder.connected(peer),

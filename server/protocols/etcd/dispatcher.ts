@@ -242,7 +242,8 @@ export class Dispatcher {
     const { etcdRequests, etcdRequestSeconds } = this.#parts.instruments;
     const method = served?.name ?? "other";
     etcdRequests.inc({ name: this.#name, method, code: outcome ?? "Canceled" }, 1);
-    if (served?.isStream === false) {
+    // Refusals are quick, so an outage would lower the latency.
+    if (served?.isStream === false && outcome !== "Unavailable") {
       etcdRequestSeconds.observe({ method }, (performance.now() - begunMs) / 1000);
     }
   }

@@ -21,12 +21,13 @@ export function loadHistoryRoutes(diagnostics: NodeDiagnostics): Routes {
   };
 }
 
-function jsonInterval({ ageMs, durationMs, reads, writes }: LoadInterval) {
+function jsonInterval({ ageMs, durationMs, reads, writes, failed }: LoadInterval) {
   return {
     age_ms: Math.round(ageMs),
     duration_ms: durationMs,
     reads: { latency_buckets: reads.buckets },
     writes: { latency_buckets: writes.buckets },
+    ...(failed && { failed: { latency_buckets: failed.buckets } }),
   };
 }
 
