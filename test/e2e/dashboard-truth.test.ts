@@ -6,7 +6,9 @@ import type { Page } from "playwright-core";
 import type { ClusterBody } from "../../cluster/health/cluster-body.ts";
 import { hiddenWidthOf, needsBrowser, useBrowser, violationsOf } from "../support/browser.ts";
 import { startCluster } from "../support/cluster.ts";
+import { until } from "../support/eventually.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
+import { writersOf } from "../support/writers.ts";
 
 const actions = /^(Drain|Remove)$/;
 const figure = (page: Page, name: string, hasText: string | RegExp) =>
@@ -35,6 +37,13 @@ async function requestsOf(page: Page, seconds: number): Promise<readonly string[
   page.on("request", (request) => paths.push(new URL(request.url()).pathname));
   await delay(1000 * seconds);
   return [...paths];
+}
+
+/** Returns the latest value of each line in the charts of the whole cluster. */
+function latestValuesOf(page: Page): Promise<Record<string, number | null>> {
+  const charts = `[...document.querySelectorAll('[aria-labelledby="charts-title"] live-chart')]`;
+  const lines = `${charts}.flatMap((chart) => chart.data.lines)`;
+  return page.evaluate(`Object.fromEntries(${lines}.map((l) => [l.label, l.values.at(-2)]))`);
 }
 
 describe("the view of the cluster", needsBrowser, () => {
@@ -140,6 +149,23 @@ describe("the view of the cluster", needsBrowser, () => {
       assert.equal(await page.getByRole("button", { name: actions }).count(), 0);
       assert.equal(await page.locator(".shards select").count(), 0);
       await checkLooks(page, "two dead");
+    });
+
+    await context.test("refused writes are failures, and neither writes nor quick", async () => {
+      const timed = async () =>
+        (await (await fetch(`${url}/metrics`)).text()).match(/^.*latency_seconds_count.*PUT.*/m);
+      const timedBefore = await timed();
+      await using writers = writersOf(["refused"], [url]);
+      await figure(page, "Requests per second", /^served, and [\d,.]+ failed$/).waitFor();
+      const failedIn = async () => (await latestValuesOf(page))["failed"] ?? 0;
+      await until("the chart has failures", async () => (await failedIn()) > 1);
+      const { writes, median } = await latestValuesOf(page);
+      assert.deepEqual([writes, median, writers.count], [0, null, 0]);
+      assert.equal(await figure(page, "Requests per second", /^0$/).getAttribute("class"), "bad");
+      assert.equal((await timed())?.[0], timedBefore?.[0] ?? "a count");
+      const { nodes } = await (await fetch(`${url}/v1/nodes/history`)).json();
+      assert.ok(nodes[0].intervals.some((each) => each.failed.latency_buckets.at(-1) > 0));
+      await checkLooks(page, "failing");
     });
 
     await context.test("without its own node, the page claims nothing", async () => {

@@ -2,6 +2,7 @@ import { html, nothing } from "lit-html";
 import uPlot from "uplot";
 import { colorOf, formatCount, formatMs } from "./format.js";
 import { history, record } from "./history.js";
+import { hidesFailures } from "./rates.js";
 import { state } from "./state.js";
 
 /**
@@ -23,6 +24,7 @@ let span = spans[0];
 let isSpanSet = false;
 /** Steps that a node may lack without a remark, because nodes never start at the same moment. */
 const lackedStepsMax = 2;
+const earlierRelease = "Nodes of an earlier release count failed operations as reads and writes.";
 const font = "12px system-ui, sans-serif";
 
 /** A line chart with a legend. It is redrawn when `data` is set. */
@@ -242,14 +244,18 @@ export function charts(redraw) {
     isSpanSet = true;
   }
   const { times, points } = chosenPoints();
-  /** @type {(label: string, color: string, field: "reads" | "writes" | "p50" | "p99") => Line} */
+  /** @type {(label: string, color: string, field: Exclude<keyof Point, "nodes">) => Line} */
   const line = (label, color, field) => ({
     label,
     color,
     values: points.map((point) => point[field]),
     now: lastSample()?.total[field],
   });
-  const throughput = [line("reads", "#2f9e6e", "reads"), line("writes", "#e0791f", "writes")];
+  const throughput = [
+    line("reads", "#2f9e6e", "reads"),
+    line("writes", "#e09a3e", "writes"),
+    line("failed", "#d9483b", "failed"),
+  ];
   const latency = [line("median", "#2f7ed8", "p50"), line("99th percentile", "#b6509e", "p99")];
   const remark = remarkOn(times, points);
   return html`
@@ -270,9 +276,10 @@ export function charts(redraw) {
     </div>
     <div class="chart-row">
       ${chart({ title: "Operations per second", unit: "rate", times, lines: throughput })}
-      ${chart({ title: "Duration of an operation, failed or not", unit: "ms", times, lines: latency })}
+      ${chart({ title: "Duration of reads and writes", unit: "ms", times, lines: latency })}
     </div>
     ${remark === "" ? nothing : html`<p class="hint chart-remark">${remark}</p>`}
+    ${hidesFailures(state.loads) ? html`<p class="hint chart-remark">${earlierRelease}</p>` : nothing}
   `;
 }
 
@@ -321,7 +328,7 @@ export function nodeChart({ nodes }) {
   });
   return html`
     <h2 id="node-chart-title">Load by node</h2>
-    ${chart({ title: "Operations per second", unit: "rate", times, lines })}
+    ${chart({ title: "Reads and writes per second", unit: "rate", times, lines })}
   `;
 }
 

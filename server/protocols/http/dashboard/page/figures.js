@@ -1,5 +1,6 @@
 import { html } from "lit-html";
 import { formatAge, formatBytes, formatCount, formatMs, plural } from "./format.js";
+import { hidesFailures } from "./rates.js";
 import { hasRunningJob, state } from "./state.js";
 import { isUp, keyShards, lastFailoverMs, leaderOf, levelOf, spareNodes } from "./verdict.js";
 
@@ -93,7 +94,7 @@ function sizeFigures(cluster) {
 }
 
 /**
- * Nodes count failed requests with the others, so durations say nothing while a shard is stopped.
+ * The requests that were served. Failed ones are named beside them.
  *
  * @param {Cluster} cluster
  * @returns {Figure}
@@ -103,11 +104,16 @@ function loadFigure(cluster) {
   if (total === undefined) {
     return unknown("measuring");
   }
-  const speed = hasStoppedShard(cluster)
-    ? "failed ones included"
-    : `99 % within ${formatMs(total.p99)}`;
-  const note = total.p99 === null ? "idle" : speed;
-  return { value: formatCount(total.reads + total.writes), note };
+  const served = total.reads + total.writes;
+  const value = formatCount(served);
+  if (served > 0 && hidesFailures(state.loads) && hasStoppedShard(cluster)) {
+    return { value, note: "failed ones included" };
+  }
+  if (total.failed > 0) {
+    const level = total.failed > served ? "bad" : "warn";
+    return { value, note: `served, and ${formatCount(total.failed)} failed`, level };
+  }
+  return { value, note: total.p99 === null ? "idle" : `99 % within ${formatMs(total.p99)}` };
 }
 
 /** @param {Cluster} cluster */

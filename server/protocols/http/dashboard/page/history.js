@@ -1,14 +1,14 @@
 import { ApiError, getJson } from "./api.js";
-import { quantile } from "./rates.js";
+import { countOf, quantile } from "./rates.js";
 
 /**
  * @import { LoadHistory, Loads, Work } from "./api.js"
  *
  * @typedef {NonNullable<LoadHistory["nodes"][number]["intervals"]>[number]} Interval
- * @typedef {{ ms: number, reads: number, writes: number, buckets: number[] }} Tally
+ * @typedef {{ ms: number, reads: number, writes: number, failed: number, buckets: number[] }} Tally
  *   The operations of a node in the `ms` of a step about which something is known.
- * @typedef {{ reads: number | null, writes: number | null, p50: number | null,
- *   p99: number | null, nodes: Map<string, number> }} Point
+ * @typedef {{ reads: number | null, writes: number | null, failed: number | null,
+ *   p50: number | null, p99: number | null, nodes: Map<string, number> }} Point
  *   Operations per second and their duration. Null, or no entry for a node, means unknown.
  */
 
@@ -18,6 +18,8 @@ const readingsApartMsMax = 10_000;
 const askEveryMs = 15_000;
 /** A larger difference between the browser's two clocks means that one was set, or has slept. */
 const clockJumpMs = 2000;
+/** @type {Work} */
+const noWork = { latency_buckets: [] };
 
 /** The load of all nodes during the last `spanMs`, in equal steps of the browser's time. */
 export class Steps {
@@ -44,7 +46,7 @@ export class Steps {
   add(node, intervals, nowMs) {
     const { stepMs } = this;
     const first = Math.floor((nowMs - this.spanMs) / stepMs);
-    for (const { age_ms: ageMs, duration_ms: durationMs, reads, writes } of intervals) {
+    for (const { age_ms: ageMs, duration_ms: durationMs, reads, writes, failed } of intervals) {
       const [startMs, endMs] = [nowMs - ageMs - durationMs, nowMs - ageMs];
       const from = Math.max(first, Math.floor(startMs / stepMs));
       for (let step = from; step * stepMs < endMs; step += 1) {
@@ -52,8 +54,9 @@ export class Steps {
         const share = ms / durationMs;
         const tally = this.#tallyOf(step, node);
         tally.ms += ms;
-        tally.reads += share * (reads.latency_buckets.at(-1) ?? 0);
-        tally.writes += share * (writes.latency_buckets.at(-1) ?? 0);
+        tally.reads += share * countOf(reads);
+        tally.writes += share * countOf(writes);
+        tally.failed += share * countOf(failed);
         addTo(tally.buckets, reads.latency_buckets, share);
         addTo(tally.buckets, writes.latency_buckets, share);
       }
@@ -71,7 +74,7 @@ export class Steps {
    */
   #tallyOf(step, node) {
     const nodes = this.#steps.get(step) ?? /** @type {Map<string, Tally>} */ (new Map());
-    const tally = nodes.get(node) ?? { ms: 0, reads: 0, writes: 0, buckets: [] };
+    const tally = nodes.get(node) ?? { ms: 0, reads: 0, writes: 0, failed: 0, buckets: [] };
     this.#steps.set(step, nodes.set(node, tally));
     return tally;
   }
@@ -116,11 +119,12 @@ function pointOf(tallies, bounds) {
   /** @type {number[]} */
   const buckets = [];
   /** @type {Point} */
-  const point = { reads: null, writes: null, p50: null, p99: null, nodes: new Map() };
+  const point = { reads: null, writes: null, failed: null, p50: null, p99: null, nodes: new Map() };
   for (const [node, tally] of tallies) {
     const perSecond = 1000 / tally.ms;
     point.reads = (point.reads ?? 0) + perSecond * tally.reads;
     point.writes = (point.writes ?? 0) + perSecond * tally.writes;
+    point.failed = (point.failed ?? 0) + perSecond * tally.failed;
     point.nodes.set(node, perSecond * (tally.reads + tally.writes));
     addTo(buckets, tally.buckets, perSecond);
   }
@@ -167,9 +171,10 @@ export function record(loads, onTold) {
     if (load && before && ms > 0 && ms <= readingsApartMsMax) {
       const reads = between(before.reads, load.reads);
       const writes = between(before.writes, load.writes);
+      const failed = between(before.failed ?? noWork, load.failed ?? noWork);
       // Counts fall if the node has restarted.
-      if ([...reads.latency_buckets, ...writes.latency_buckets].every((count) => count >= 0)) {
-        add(node, [{ age_ms: 0, duration_ms: ms, reads, writes }]);
+      if ([reads, writes, failed].every((work) => work.latency_buckets.every((it) => it >= 0))) {
+        add(node, [{ age_ms: 0, duration_ms: ms, reads, writes, failed }]);
       }
     } else if (load && ms !== 0) {
       isIncomplete = true;

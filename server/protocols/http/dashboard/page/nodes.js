@@ -80,6 +80,7 @@ function card(node, cluster) {
         rates === undefined
           ? nothing
           : html`${fact("requests", `${formatCount(rates.reads + rates.writes)} /s`)}
+            ${rates.failed > 0 ? fact("failed", `${formatCount(rates.failed)} /s`) : nothing}
             ${fact("busy", `${Math.round(100 * rates.busy)} %`)}`
       }
       ${text === "down" && loss !== undefined ? fact("down since", formatTime(loss.at)) : nothing}

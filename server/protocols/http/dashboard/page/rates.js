@@ -1,8 +1,8 @@
 /**
  * @import { Load, Loads, Work } from "./api.js"
  *
- * @typedef {{ reads: number, writes: number, p50: number | null, p99: number | null,
- *   busy: number, memory: number }} Rates
+ * @typedef {{ reads: number, writes: number, failed: number, p50: number | null,
+ *   p99: number | null, busy: number, memory: number }} Rates
  */
 
 /**
@@ -43,6 +43,7 @@ export function totalBetween(before, now) {
   return {
     reads: sum(({ reads }) => reads),
     writes: sum(({ writes }) => writes),
+    failed: sum(({ failed }) => failed),
     p50: quantile(0.5, all, now.latency_bounds),
     p99: quantile(0.99, all, now.latency_bounds),
     busy: sum(({ busy }) => busy),
@@ -62,6 +63,7 @@ function ratesOf(before, now, bounds) {
   return {
     reads: (1000 * (countOf(now.reads) - countOf(before.reads))) / ms,
     writes: (1000 * (countOf(now.writes) - countOf(before.writes))) / ms,
+    failed: (1000 * (countOf(now.failed) - countOf(before.failed))) / ms,
     p50: quantile(0.5, work, bounds),
     p99: quantile(0.99, work, bounds),
     busy: Math.min(1, (now.event_loop_busy_ms - before.event_loop_busy_ms) / ms),
@@ -69,9 +71,18 @@ function ratesOf(before, now, bounds) {
   };
 }
 
-/** @param {Work} work */
-function countOf({ latency_buckets: buckets }) {
-  return buckets.at(-1) ?? 0;
+/** @param {Work | undefined} work */
+export function countOf(work) {
+  return work?.latency_buckets.at(-1) ?? 0;
+}
+
+/**
+ * Returns whether a node runs a release that counts failed operations as reads and writes.
+ *
+ * @param {Loads | null} loads
+ */
+export function hidesFailures(loads) {
+  return loads?.nodes.some(({ load }) => load !== null && load.failed === undefined) ?? false;
 }
 
 /**
