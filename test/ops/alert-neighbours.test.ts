@@ -92,7 +92,7 @@ function healthyCluster(samples: number): Cluster {
 
 /** Metrics that a reader reports as any other node does. */
 const sharedView =
-  /^(up|flotilla_(build_info|peer_up|cluster_\w+|shard_leaderless|health_findings|jobs|backup_age_seconds))\{/;
+  /^(up|flotilla_(build_info|peer_up|cluster_\w+|shard_leaderless|slowest_failover_seconds|health_findings|jobs|backup_age_seconds))\{/;
 
 /** Returns the series of a cluster with the reader r1, which shares the fate and the view of n1. */
 function withReader(all: readonly Series[]): readonly Series[] {

@@ -37,7 +37,7 @@ function read(path: string): string {
  * and the names that Prometheus defines itself.
  */
 async function knownNames(): Promise<ReadonlySet<string>> {
-  const names = new Set(["up", "ALERTS"]);
+  const names = new Set(["up", "scrape_duration_seconds", "ALERTS"]);
   const metrics = new Metrics();
   metrics.observeProcess();
   for (const [, name = "", type] of (await metrics.render()).matchAll(/^# TYPE (\S+) (\S+)$/gm)) {

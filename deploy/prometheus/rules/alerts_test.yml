@@ -65,6 +65,7 @@ tests:
       - { series: 'up{job="kv",instance="n1"}', values: "1x80" }
       - { series: 'up{job="kv",instance="n2"}', values: "1x80" }
       - { series: 'up{job="kv",instance="n3"}', values: "1x80" }
+      - { series: 'flotilla_raft_has_leader{job="kv",instance="n1",shard="1"}', values: "1x80" }
       - { series: 'flotilla_raft_is_leader{job="kv",instance="n1",shard="1"}', values: "1x80" }
       - { series: 'flotilla_raft_is_leader{job="kv",instance="n2",shard="1"}', values: "0x80" }
       - { series: 'flotilla_raft_is_leader{job="kv",instance="n3",shard="1"}', values: "0x80" }
@@ -174,6 +175,9 @@ tests:
   - name: An outage of 30 s in 5 minutes is 90 % availability, seen by the replica that saw least of it
     interval: 15s
     input_series:
+      - series: 'flotilla_raft_has_leader{job="kv",instance="n1",shard="1"}'
+        values: "1x20 0 1x18"
+      - { series: 'flotilla_raft_has_leader{job="kv",instance="n2",shard="1"}', values: "0x40" }
       - {
           series: 'flotilla_shard_unavailable_seconds_total{job="kv",instance="n1",shard="1"}',
           values: "0x20 15 30x19",
