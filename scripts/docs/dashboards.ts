@@ -1,7 +1,6 @@
 import {
   byNode,
   choice,
-  neutralSteps,
   nodeFilter,
   quantiles,
   row,
@@ -16,6 +15,11 @@ const goodWhenZero: readonly Step[] = [
   { from: null, color: "green" },
   { from: 1, color: "red" },
 ];
+/** Some nodes may be too few, so no number is green. */
+const badWhenZero: readonly Step[] = [
+  { from: null, color: "red" },
+  { from: 1, color: "blue" },
+];
 const availabilitySteps: readonly Step[] = [
   { from: null, color: "red" },
   { from: 0.99, color: "yellow" },
@@ -27,6 +31,9 @@ const recoverySteps: readonly Step[] = [
   { from: 3, color: "red" },
 ];
 
+/** Leaves out the requests of probes and of Prometheus. */
+const ofClients = 'route!~"/livez|/readyz|/metrics|/v1/nodes/targets"';
+
 /** Dashboard of the whole cluster: its health, load and latency. */
 export const overview: Dashboard = {
   uid: "flotilla-overview",
@@ -36,33 +43,39 @@ export const overview: Dashboard = {
   rows: [
     row(
       "Is it well?",
-      stat("Nodes up", "Nodes that Prometheus can scrape.", "short", "sum(up)", neutralSteps()),
+      stat(
+        "Nodes up",
+        "Nodes that Prometheus can scrape.",
+        "short",
+        "sum(up) or vector(0)",
+        badWhenZero,
+      ),
       stat(
         "Shards without a leader",
-        "They accept neither writes nor linearizable reads.",
+        "They accept neither writes nor linearizable reads. Halted shards count, and all do while no node answers.",
         "short",
-        "count(max by (shard) (flotilla_raft_is_leader) == 0) or vector(0)",
+        "sum(1 - flotilla:shard_up)",
         goodWhenZero,
       ),
       stat(
         "Availability, 5 min",
-        "Share of the time during which shards had a leader.",
+        "Share of the time in which shards worked. Time in which no node answers counts as an outage.",
         "percentunit",
         "flotilla:availability:ratio_rate5m",
         availabilitySteps,
       ),
       stat(
         "Slowest failover, 1 h",
-        "p99 of the time that shards were without a leader. Empty: there was none.",
+        "The longest time for which a shard did not work, also if that still lasts. Planned hand-overs do not count.",
         "s",
-        "flotilla:recovery_seconds:p99_1h",
+        "max_over_time(flotilla:outage_seconds:max[1h])",
         recoverySteps,
       ),
       stat(
         "Replicas that differ",
         "Digest mismatches since start. Must be 0.",
         "short",
-        "sum(flotilla_digest_mismatches_total) or vector(0)",
+        "sum(flotilla_digest_mismatches_total)",
         goodWhenZero,
       ),
       stat(
@@ -75,41 +88,62 @@ export const overview: Dashboard = {
     ),
     row(
       "Load",
-      series("Requests", "Answered, by method.", "reqps", [
-        {
-          expr: "sum by (method) (rate(flotilla_http_requests_total[$__rate_interval]))",
-          legend: "{{method}}",
-        },
-      ]),
-      series("Failed requests", "Share of answers with 5xx, without probes.", "percentunit", [
-        { expr: "flotilla:http_errors:ratio_rate5m", legend: "5xx" },
-      ]),
+      series(
+        "Requests",
+        "Served, by method, and failed with 5xx. Without probes and scrapes.",
+        "reqps",
+        [
+          {
+            expr: `sum by (method) (rate(flotilla_http_requests_total{code!~"5..|499",${ofClients}}[$__rate_interval]))`,
+            legend: "{{method}}",
+          },
+          {
+            expr: `sum(rate(flotilla_http_requests_total{code=~"5..",${ofClients}}[$__rate_interval]))`,
+            legend: "failed",
+          },
+          {
+            expr: `sum(rate(flotilla_http_requests_total{code="499",${ofClients}}[$__rate_interval]))`,
+            legend: "left by the client",
+          },
+        ],
+      ),
+      series(
+        "Failed requests",
+        "Share of answers with 5xx in 5 minutes, without probes. Nodes that are down count nothing.",
+        "percentunit",
+        [{ expr: "flotilla:http_errors:ratio_rate5m", legend: "5xx" }],
+      ),
       quantiles(
         "Latency",
-        "Duration of requests, without waits, streams and transfers of large values.",
+        "Duration of requests, without waits, streams, transfers of large values, refusals with 503, probes and scrapes.",
         "flotilla_http_latency_seconds",
         "method",
       ),
     ),
     row(
       "Who leads",
-      series("Shards led", "Should be spread evenly, and move when a node is lost.", "short", [
-        { expr: "sum by (instance) (flotilla_raft_is_leader)", legend: "{{instance}}" },
-      ]),
+      series(
+        "Shards led",
+        "One node usually leads all shards, and hands some over when it is busy.",
+        "short",
+        [{ expr: "sum by (instance) (flotilla_raft_is_leader)", legend: "{{instance}}" }],
+      ),
       series("Leader changes", "New leaders seen, per minute, by shard.", "short", [
         {
           expr: "max by (shard) (rate(flotilla_raft_leader_changes_total[$__rate_interval])) * 60",
           legend: "shard {{shard}}",
         },
       ]),
-      series("Time without a leader", "p50 and p99 of failovers in the last hour.", "s", [
-        { expr: "flotilla:recovery_seconds:p50_1h", legend: "p50" },
-        { expr: "flotilla:recovery_seconds:p99_1h", legend: "p99" },
-      ]),
+      series(
+        "Time without a leader",
+        "The longest present outage, or failover of the last two minutes.",
+        "s",
+        [{ expr: "flotilla:outage_seconds:max", legend: "longest" }],
+      ),
     ),
     row(
       "Backups",
-      series("Age of the last backup", "Empty: there is none.", "s", [
+      series("Age of the last backup", "Empty: there is none, or no node answers.", "s", [
         { expr: "min(flotilla_backup_age_seconds)", legend: "age" },
         { expr: "max(flotilla_backup_interval_seconds) > 0", legend: "interval" },
       ]),
@@ -186,7 +220,7 @@ export const overview: Dashboard = {
       ]),
       quantiles(
         "Latency of etcd clients",
-        "By method, without streams and the waits for locks and elections.",
+        "By method, without streams, calls that end as unavailable, and the waits for locks and elections.",
         "flotilla_etcd_request_duration_seconds",
         "method",
         '{method!~"Lock|Campaign"}',
@@ -206,8 +240,8 @@ export const shards: Dashboard = {
       "Leaders",
       timeline(
         "Has a leader",
-        "Red while the shard has no leader.",
-        'max by (shard) (flotilla_raft_is_leader{shard=~"$shard"})',
+        "Red while the shard has no leader or has halted, and while no node answers.",
+        'flotilla:shard_up{shard=~"$shard"}',
         "shard {{shard}}",
       ),
       table(
@@ -218,24 +252,20 @@ export const shards: Dashboard = {
     ),
     row(
       "Availability",
-      series("Availability, 5 min", "Share of the time with a leader.", "percentunit", [
+      series("Availability, 5 min", "Share of the time in which the shard worked.", "percentunit", [
         {
           expr: 'flotilla:shard_availability:ratio_rate5m{shard=~"$shard"}',
           legend: "shard {{shard}}",
         },
       ]),
-      series(
-        "Availability since start",
-        "According to the replica that reports the shortest outages.",
+      stat(
+        "Availability in the time range",
+        "Mean of the chosen shards. Restarts of nodes do not reset it.",
         "percentunit",
-        [
-          {
-            expr: 'max by (shard) (flotilla_shard_availability_ratio{shard=~"$shard"})',
-            legend: "shard {{shard}}",
-          },
-        ],
+        'avg(avg_over_time(flotilla:shard_availability:ratio{shard=~"$shard"}[$__range]))',
+        availabilitySteps,
       ),
-      series("Term", "Grows with every election.", "short", [
+      series("Term", "Grows with every election, after an outage by thousands.", "short", [
         { expr: 'max by (shard) (flotilla_raft_term{shard=~"$shard"})', legend: "shard {{shard}}" },
       ]),
     ),
@@ -253,9 +283,10 @@ export const shards: Dashboard = {
           legend: "shard {{shard}} {{peer}}",
         },
       ]),
-      series("Entries committed", "Per second.", "short", [
+      series("Entries committed", "Per second, according to the leader.", "short", [
         {
-          expr: 'max by (shard) (rate(flotilla_raft_commit_index{shard=~"$shard"}[$__rate_interval]))',
+          // The index can fall at a restart, which `rate` would take for a start from zero.
+          expr: 'max by (shard) (clamp_min(deriv(flotilla_raft_commit_index{shard=~"$shard"}[$__rate_interval]), 0) and flotilla_raft_is_leader == 1)',
           legend: "shard {{shard}}",
         },
       ]),

@@ -77,8 +77,3 @@ export function byNode(expr: string): Query {
 export function choice(name: string, label: string, metric: string): Variable {
   return { name, label, metric };
 }
-
-/** Returns the colour of a number that is neither good nor bad. */
-export function neutralSteps(): readonly Step[] {
-  return [{ from: null, color: "green" }];
-}

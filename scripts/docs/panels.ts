@@ -51,7 +51,7 @@ export interface Query {
 /** Colour of all values from `from` up to the next step. */
 export interface Step {
   readonly from: number | null;
-  readonly color: "green" | "yellow" | "red";
+  readonly color: "green" | "yellow" | "red" | "blue";
 }
 
 /**
@@ -62,6 +62,11 @@ const datasource = { type: "prometheus", uid: "prometheus" };
 const gridColumns = 24;
 const panelHeights = { stat: 4, timeseries: 8, table: 8, "state-timeline": 10 } as const;
 const neutral: readonly Step[] = [{ from: null, color: "green" }];
+/** Without this, a missing number has the colour of the lowest range, which may be green. */
+const unknownInGrey = {
+  type: "special",
+  options: { match: "null+nan", result: { text: "unknown", color: "gray" } },
+};
 
 /** The labels that identify a cluster, as in deploy/prometheus/rules, with the titles of menus. */
 const clusterLabels = { job: "Job", namespace: "Kubernetes namespace", cluster: "Cluster" };
@@ -150,6 +155,7 @@ function renderRows(rows: readonly Row[]): object[] {
 
 function renderPanel(panel: Panel): object {
   const isTable = panel.kind === "table";
+  const isStat = panel.kind === "stat";
   return {
     type: panel.kind,
     title: panel.title,
@@ -161,11 +167,14 @@ function renderPanel(panel: Panel): object {
       expr: ofChosenCluster(expr),
       legendFormat: legend,
       ...(isTable ? { format: "table", instant: true } : {}),
+      // Over a range, Grafana would show the last number from before an outage.
+      ...(isStat ? { instant: true } : {}),
     })),
     fieldConfig: {
       defaults: {
         unit: panel.unit,
         ...(panel.kind === "timeseries" ? { min: 0 } : {}),
+        ...(isStat ? { mappings: [unknownInGrey] } : {}),
         color: { mode: panel.kind === "timeseries" ? "palette-classic" : "thresholds" },
         thresholds: {
           mode: "absolute",

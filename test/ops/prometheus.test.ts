@@ -1,10 +1,10 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { dashboardFiles } from "../../scripts/docs/generated-files.ts";
 import { Metrics } from "../../server/telemetry/metrics.ts";
 import { freePorts, startCluster } from "../support/cluster.ts";
 import { clusterSeenBy, keyOfEachShard } from "../support/cluster-view.ts";
 import { whyNoProgram } from "./support/debian-program.ts";
+import { panelQueries } from "./support/panel-queries.ts";
 import { PrometheusServer } from "./support/prometheus-server.ts";
 import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
@@ -25,6 +25,7 @@ const alert = 'ALERTS{alertname="FlotillaShardWithoutLeader",alertstate="firing"
 const rare = [
   "flotilla_arc_moves_total",
   "flotilla_certificate_remaining_seconds",
+  "flotilla_failed_operation_duration_seconds",
   "flotilla_http_connections_cut_total",
   "flotilla_issuer_fetches_total",
   "flotilla_large_value_bytes_total",
@@ -36,6 +37,7 @@ const rare = [
   "flotilla_raft_leadership_transfers_total",
   "flotilla_raft_read_index_failures_total",
   "flotilla_replica_halted_entry",
+  "flotilla_shard_halted",
   "flotilla_shard_leaderless",
   "flotilla_snapshot_duration_seconds",
   "flotilla_snapshot_failures_total",
@@ -48,23 +50,8 @@ const rare = [
   "flotilla_user_operations_total",
 ];
 
-/** Returns the queries of all dashboards. The variables of Grafana are replaced by values. */
-function dashboardQueries(): readonly { readonly dashboard: string; readonly expr: string }[] {
-  return [...dashboardFiles()].flatMap(([dashboard, text]) => {
-    const model = JSON.parse(text) as { panels: { targets?: { expr: string }[] }[] };
-    return model.panels.flatMap(({ targets = [] }) =>
-      targets.map(({ expr }) => ({
-        dashboard,
-        expr: expr
-          .replaceAll("$__rate_interval", "15s")
-          .replaceAll("$job", "flotilla")
-          .replaceAll(/\$(namespace|cluster)/g, "")
-          .replaceAll("$instance", ".*")
-          .replaceAll("$shard", ".*"),
-      })),
-    );
-  });
-}
+/** Queries that have no data without users, or without failed requests. */
+const needsMore = /flotilla_user_|code=~"5\.\."|code="499"/;
 
 test(
   "a real Prometheus sees the nodes, fills the dashboards, and raises and ends the alarm",
@@ -95,7 +82,7 @@ test(
       (await prometheus.query("up == 1")).length === 3 ? true : null,
     );
 
-    const queries = dashboardQueries();
+    const queries = panelQueries("15s");
     assert.ok(queries.length > 40);
     const empty = new Map(queries.map((query) => [query.expr, query.dashboard]));
     await eventually(
@@ -103,7 +90,7 @@ test(
       limits.jobMs,
       async () => {
         for (const [expr] of empty) {
-          if ((await prometheus.query(expr)).length > 0 || expr.includes("flotilla_user_")) {
+          if ((await prometheus.query(expr)).length > 0 || needsMore.test(expr)) {
             empty.delete(expr);
           }
         }

@@ -20,7 +20,7 @@ export interface Result {
 
 /**
  * A Prometheus server on the loopback address. It uses the rules and the configuration in
- * `deploy/prometheus`, but it scrapes the nodes of the test, once per second.
+ * `deploy/prometheus`, but it scrapes the nodes of the test, by default once per second.
  */
 export class PrometheusServer {
   readonly url: string;
@@ -38,8 +38,13 @@ export class PrometheusServer {
    * server is ready.
    *
    * @param speed divides all times in the rules
+   * @param intervalSeconds the time between two scrapes, and between two evaluations
    */
-  static async start(targets: ReadonlyMap<string, string>, speed = 1): Promise<PrometheusServer> {
+  static async start(
+    targets: ReadonlyMap<string, string>,
+    speed = 1,
+    intervalSeconds = 1,
+  ): Promise<PrometheusServer> {
     const directory = await mkdtemp(join(tmpdir(), "flotilla-prometheus-"));
     await mkdir(join(directory, "data"));
     await cp(join(deployFolder, "rules"), join(directory, "rules"), { recursive: true });
@@ -48,7 +53,9 @@ export class PrometheusServer {
       await writeFile(file, accelerated(await readFile(file, "utf8"), speed));
     }
     const config = parse(await readFile(join(deployFolder, "prometheus.yml"), "utf8")) as Config;
-    config.global = { scrape_interval: "1s", scrape_timeout: "1s", evaluation_interval: "1s" };
+    // Prometheus chooses the timeout: the interval, and 10 s at most.
+    const interval = `${intervalSeconds}s`;
+    config.global = { scrape_interval: interval, evaluation_interval: interval };
     const [job] = config.scrape_configs;
     if (job === undefined) {
       throw new Error("deploy/prometheus/prometheus.yml scrapes nothing");
