@@ -156,11 +156,14 @@ function renderRows(rows: readonly Row[]): object[] {
 function renderPanel(panel: Panel): object {
   const isTable = panel.kind === "table";
   const isStat = panel.kind === "stat";
+  const isOfNow = (isTable || isStat) && !panel.queries.some(({ expr }) => /\$__range/.test(expr));
   return {
     type: panel.kind,
     title: panel.title,
     description: panel.description,
     datasource,
+    // An instant query asks for the end of the range, which for "Today" lies in the future.
+    ...(isOfNow ? { timeFrom: "5m", hideTimeOverride: true } : {}),
     targets: panel.queries.map(({ expr, legend }, at) => ({
       refId: String.fromCharCode("A".charCodeAt(0) + at),
       datasource,
@@ -174,6 +177,8 @@ function renderPanel(panel: Panel): object {
       defaults: {
         unit: panel.unit,
         ...(panel.kind === "timeseries" ? { min: 0 } : {}),
+        // Grafana would round 99.95 % to 100.
+        ...(isStat && panel.unit === "percentunit" ? { decimals: 3 } : {}),
         ...(isStat ? { mappings: [unknownInGrey] } : {}),
         color: { mode: panel.kind === "timeseries" ? "palette-classic" : "thresholds" },
         thresholds: {

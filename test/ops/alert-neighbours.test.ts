@@ -173,7 +173,7 @@ function unitTestOf({ evaluationInterval, interval, seconds, clusters }: Batch):
     rule_files: ["recording.yml", "alerts.yml"].map((name) =>
       fileURLToPath(new URL(name, rulesFolder)),
     ),
-    group_eval_order: ["flotilla-recording", "flotilla-alerts"],
+    group_eval_order: ["flotilla-recording", "flotilla-availability", "flotilla-alerts"],
     evaluation_interval: evaluationInterval,
     tests: [{ interval, input_series: input, promql_expr_test: queries }],
   };

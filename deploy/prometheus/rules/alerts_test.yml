@@ -1,6 +1,6 @@
 # promtool test rules *_test.yml. Three nodes, one sample every 15 s.
 rule_files: [recording.yml, alerts.yml]
-group_eval_order: [flotilla-recording, flotilla-alerts]
+group_eval_order: [flotilla-recording, flotilla-availability, flotilla-alerts]
 evaluation_interval: 15s
 
 tests:

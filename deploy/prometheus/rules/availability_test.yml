@@ -1,7 +1,7 @@
 # Availability and the length of outages. Most outages begin at 5m and last for four samples.
 # Percentages are rounded to fives, because a range has one more sample before Prometheus 3.
 rule_files: [recording.yml, alerts.yml]
-group_eval_order: [flotilla-recording, flotilla-alerts]
+group_eval_order: [flotilla-recording, flotilla-availability, flotilla-alerts]
 evaluation_interval: 15s
 
 tests:
@@ -381,3 +381,53 @@ tests:
       - expr: count by (job) (ALERTS{alertname="FlotillaFailoverSlow",alertstate="firing"})
         eval_time: 10m
         exp_samples: [{ labels: '{job="kv"}', value: 1 }]
+
+  - name: A majority that has died while Prometheus was down is an outage
+    interval: 15s
+    input_series:
+      - { series: 'up{job="kv",instance="n1"}', values: "1x20 _x2 1x20" }
+      - { series: 'flotilla_build_info{job="kv",instance="n1"}', values: "1x20 _x2 1x20" }
+      - series: 'flotilla_raft_has_leader{job="kv",instance="n1",shard="1"}'
+        values: "1x20 _x2 0x20"
+      - series: 'flotilla_shard_unavailable_seconds_total{job="kv",instance="n1",shard="1"}'
+        values: "0x20 _x2 45+15x20"
+      - { series: 'up{job="kv",instance="n2"}', values: "1x20 _x2 0x20" }
+      - { series: 'flotilla_build_info{job="kv",instance="n2"}', values: "1x20" }
+      - series: 'flotilla_raft_has_leader{job="kv",instance="n2",shard="1"}'
+        values: "1x20"
+      - series: 'flotilla_shard_unavailable_seconds_total{job="kv",instance="n2",shard="1"}'
+        values: "0x20"
+    promql_expr_test:
+      - expr: flotilla:availability:ratio + 0
+        eval_time: 7m
+        exp_samples: [{ labels: '{job="kv"}', value: 0 }]
+
+  - name: So is a cluster that has no targets after the downtime of Prometheus
+    interval: 15s
+    input_series:
+      - { series: 'up{job="kv",instance="n1"}', values: "1x20" }
+      - { series: 'flotilla_build_info{job="kv",instance="n1"}', values: "1x20" }
+      - series: 'flotilla_raft_has_leader{job="kv",instance="n1",shard="1"}'
+        values: "1x20"
+      - series: 'flotilla_shard_unavailable_seconds_total{job="kv",instance="n1",shard="1"}'
+        values: "0x20"
+    promql_expr_test:
+      - expr: flotilla:availability:ratio + 0
+        eval_time: 8m
+        exp_samples: [{ labels: '{job="kv"}', value: 0 }]
+
+  - name: An outage that has ended while Prometheus was down does not grow
+    interval: 15s
+    input_series:
+      - { series: 'flotilla:shard_down_since:timestamp_seconds{job="kv",shard="1"}', values: "0" }
+      - { series: 'flotilla_slowest_failover_seconds{job="kv",instance="n1"}', values: "_ 0x20" }
+      - { series: 'up{job="kv",instance="n1"}', values: "_ 1x20" }
+      - { series: 'flotilla_build_info{job="kv",instance="n1"}', values: "_ 1x20" }
+      - series: 'flotilla_raft_has_leader{job="kv",instance="n1",shard="1"}'
+        values: "_ 1x20"
+      - series: 'flotilla_shard_unavailable_seconds_total{job="kv",instance="n1",shard="1"}'
+        values: "_ 0x20"
+    promql_expr_test:
+      - expr: flotilla:outage_seconds:max + 0
+        eval_time: 4m
+        exp_samples: [{ labels: '{job="kv"}', value: 0 }]

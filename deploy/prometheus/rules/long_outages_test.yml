@@ -1,6 +1,6 @@
 # Outages of more than a day. The rules run rarely here, as if Prometheus were down for hours.
 rule_files: [recording.yml, alerts.yml]
-group_eval_order: [flotilla-recording, flotilla-alerts]
+group_eval_order: [flotilla-recording, flotilla-availability, flotilla-alerts]
 evaluation_interval: 2h
 
 tests:

@@ -39,53 +39,6 @@ groups:
           max by (job, namespace, cluster) (flotilla_cluster_voters{state="connected"}) / max by (job, namespace, cluster) (sum by (job, namespace, cluster, instance) (flotilla_cluster_voters))
           or max by (job, namespace, cluster) (flotilla_cluster_members{state="connected"}) / max by (job, namespace, cluster) (sum by (job, namespace, cluster, instance) (flotilla_cluster_members))
 
-      # Exists while no voting node reports a shard. That counts as an outage, because Prometheus
-      # cannot tell it from one. Unless a scrape has failed, Prometheus must have run for a minute:
-      # after its own downtime, it has not asked yet.
-      - record: flotilla:voters_silent
-        expr: >-
-          (flotilla:last_voter_scrape:timestamp_seconds > bool 0)
-          unless on (job, namespace, cluster) (flotilla_raft_has_leader unless on (job, namespace, cluster, instance) flotilla_node_role{role="reader"} == 1)
-          and on (job, namespace, cluster) (flotilla:up == 0 or last_over_time(flotilla:last_voter_scrape:timestamp_seconds[1m] offset 1m))
-      # Whether each shard works: a voting node knows its leader, and it has not halted. So a node
-      # that is cut off changes nothing. While no node answers, the rule reads its own results to
-      # know which shards there are.
-      - record: flotilla:shard_up
-        expr: >-
-          max by (job, namespace, cluster, shard) (((flotilla_shard_leaderless or flotilla_shard_halted) * 0 or flotilla_raft_has_leader) unless on (job, namespace, cluster, instance) flotilla_node_role{role="reader"} == 1)
-          or (flotilla:shard_up * 0 and on (job, namespace, cluster) flotilla:voters_silent)
-      # The share of the last scrape interval in which each shard worked. The replica that has
-      # counted least time without a leader decides, among those that have watched the whole
-      # interval. That leaves out nodes that are away or have just returned, and frozen ones: their
-      # next scrape is a second overdue, or the previous one hung. It also leaves out replicas that
-      # do not notice an outage: readers, learners, and those of a halted shard. Without any other
-      # replica, the state at the scrape decides, and the interval that ends an outage counts half.
-      - record: flotilla:shard_availability:ratio
-        expr: >-
-          max by (job, namespace, cluster, shard) (
-          clamp_min(1 - irate(flotilla_shard_unavailable_seconds_total[5m]), 0) and flotilla_raft_has_leader
-          unless on (job, namespace, cluster, instance) (idelta(up[5m]) != 0 or idelta(process_start_time_seconds[5m]) != 0 or flotilla_node_role{role="reader"} == 1)
-          unless on (job, namespace, cluster, instance) (time() - timestamp(up) > 1 + 300 / count_over_time(up[5m]) or idelta(scrape_duration_seconds[5m]) < -1)
-          unless ((flotilla_shard_leaderless or flotilla_shard_halted) and flotilla_raft_has_leader == 1))
-          or flotilla:shard_up * clamp_min(flotilla:shard_availability:ratio, 0.5)
-          or flotilla:shard_up
-      - record: flotilla:availability:ratio
-        expr: avg by (job, namespace, cluster) (flotilla:shard_availability:ratio) or flotilla:voters_silent * 0
-      # Time in which Prometheus did not run has no samples, and counts neither way.
-      - record: flotilla:shard_availability:ratio_rate5m
-        expr: avg_over_time(flotilla:shard_availability:ratio[5m]) and flotilla:shard_up
-      - record: flotilla:availability:ratio_rate5m
-        expr: avg_over_time(flotilla:availability:ratio[5m])
-
-      # Exists while a shard does not work. The rule reads its own results to keep the first time.
-      - record: flotilla:shard_down_since:timestamp_seconds
-        expr: >-
-          (flotilla:shard_down_since:timestamp_seconds and flotilla:shard_up == 0) or (flotilla:shard_up == 0) + time()
-      # The longest present outage or recent failover. New leaders measure failovers, which are too
-      # short for scrapes. Prometheus measures outages, which the nodes may not survive.
-      - record: flotilla:outage_seconds:max
-        expr: max by (job, namespace, cluster) (time() - flotilla:shard_down_since:timestamp_seconds or flotilla_slowest_failover_seconds)
-
       # Deprecated: use flotilla:outage_seconds:max. These two end at 60 s, and include hand-overs
       # and the view of nodes that were cut off.
       - record: flotilla:recovery_seconds:p50_1h
@@ -107,3 +60,56 @@ groups:
         expr: histogram_quantile(0.99, sum by (job, namespace, cluster, instance, le) (rate(flotilla_raft_commit_duration_seconds_bucket[5m])))
       - record: flotilla:sync_seconds:p99_5m
         expr: histogram_quantile(0.99, sum by (job, namespace, cluster, instance, le) (rate(flotilla_storage_sync_duration_seconds_bucket[5m])))
+
+  # These rules judge the latest scrape, so they must run at least as often as Prometheus scrapes.
+  # A series that ends while Prometheus is down keeps its last value for five minutes. So they also
+  # ask whether a node is up, and whether its last scrape is recent.
+  - name: flotilla-availability
+    interval: 5s
+    rules:
+      # Exists while no voting node reports a shard. That counts as an outage, because Prometheus
+      # cannot tell it from one. Unless a scrape has failed, Prometheus must have run for a minute:
+      # after its own downtime, it has not asked yet.
+      - record: flotilla:voters_silent
+        expr: >-
+          (flotilla:last_voter_scrape:timestamp_seconds > bool 0)
+          unless on (job, namespace, cluster) (flotilla_raft_has_leader unless on (job, namespace, cluster, instance) (up == 0 or time() - timestamp(up) > 150 or flotilla_node_role{role="reader"} == 1))
+          and on (job, namespace, cluster) (flotilla:up == 0 or last_over_time(flotilla:last_voter_scrape:timestamp_seconds[1m] offset 1m))
+      # Whether each shard works: a voting node knows its leader, and it has not halted. So a node
+      # that is cut off changes nothing. While no node answers, the rule reads its own results to
+      # know which shards there are.
+      - record: flotilla:shard_up
+        expr: >-
+          max by (job, namespace, cluster, shard) (((flotilla_shard_leaderless or flotilla_shard_halted) * 0 or flotilla_raft_has_leader) unless on (job, namespace, cluster, instance) (up == 0 or time() - timestamp(up) > 150 or flotilla_node_role{role="reader"} == 1))
+          or (flotilla:shard_up * 0 and on (job, namespace, cluster) flotilla:voters_silent)
+      # The share of the last scrape interval in which each shard worked. The replica that has
+      # counted least time without a leader decides, among those that have watched the whole
+      # interval. That leaves out nodes that are away or have just returned, and frozen ones: their
+      # next scrape is a second overdue, or the previous one hung. It also leaves out replicas that
+      # do not notice an outage: readers, learners, and those of a halted shard. Without any other
+      # replica, the state at the scrape decides, and the interval that ends an outage counts half.
+      - record: flotilla:shard_availability:ratio
+        expr: >-
+          max by (job, namespace, cluster, shard) (
+          clamp_min(1 - irate(flotilla_shard_unavailable_seconds_total[5m]), 0) and flotilla_raft_has_leader
+          unless on (job, namespace, cluster, instance) (up == 0 or time() - timestamp(up) > 150 or idelta(up[5m]) != 0 or idelta(process_start_time_seconds[5m]) != 0 or flotilla_node_role{role="reader"} == 1)
+          unless on (job, namespace, cluster, instance) (time() - timestamp(up) > 1 + 300 / count_over_time(up[5m]) or idelta(scrape_duration_seconds[5m]) < -1)
+          unless ((flotilla_shard_leaderless or flotilla_shard_halted) and flotilla_raft_has_leader == 1))
+          or flotilla:shard_up * clamp_min(flotilla:shard_availability:ratio, 0.5)
+          or flotilla:shard_up
+      - record: flotilla:availability:ratio
+        expr: avg by (job, namespace, cluster) (flotilla:shard_availability:ratio) or flotilla:voters_silent * 0
+      # Time in which Prometheus did not run has no samples, and counts neither way.
+      - record: flotilla:shard_availability:ratio_rate5m
+        expr: avg_over_time(flotilla:shard_availability:ratio[5m]) and flotilla:shard_up
+      - record: flotilla:availability:ratio_rate5m
+        expr: avg_over_time(flotilla:availability:ratio[5m])
+
+      # Exists while a shard does not work. The rule reads its own results to keep the first time.
+      - record: flotilla:shard_down_since:timestamp_seconds
+        expr: >-
+          (flotilla:shard_down_since:timestamp_seconds and flotilla:shard_up == 0) or (flotilla:shard_up == 0) + time()
+      # The longest present outage or recent failover. New leaders measure failovers, which are too
+      # short for scrapes. Prometheus measures outages, which the nodes may not survive.
+      - record: flotilla:outage_seconds:max
+        expr: max by (job, namespace, cluster) (time() - flotilla:shard_down_since:timestamp_seconds and flotilla:shard_up == 0 or flotilla_slowest_failover_seconds)

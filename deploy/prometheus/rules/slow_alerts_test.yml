@@ -1,6 +1,6 @@
 # Cases that last 40 minutes or more. The rules run once a minute here, so that they are quick.
 rule_files: [recording.yml, alerts.yml]
-group_eval_order: [flotilla-recording, flotilla-alerts]
+group_eval_order: [flotilla-recording, flotilla-availability, flotilla-alerts]
 evaluation_interval: 1m
 
 tests:

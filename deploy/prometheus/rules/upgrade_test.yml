@@ -1,6 +1,6 @@
 # Series that the rules and the chart of release 0.3.0 leave behind.
 rule_files: [recording.yml, alerts.yml]
-group_eval_order: [flotilla-recording, flotilla-alerts]
+group_eval_order: [flotilla-recording, flotilla-availability, flotilla-alerts]
 evaluation_interval: 1m
 
 tests:
