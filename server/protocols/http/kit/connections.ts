@@ -66,6 +66,7 @@ export class Connections {
   readonly #injected: Account;
   #look: Timer | null = null;
   #wasClosed = false;
+  #isClosingIdle = false;
 
   constructor(options: ConnectionsOptions) {
     this.#options = options;
@@ -91,12 +92,20 @@ export class Connections {
     return server.on("request", onRequest).on("checkExpectation", onExpectation);
   }
 
+  /** Looks once for all answers that end together, because a stop can end thousands of watches. */
   #closeIdle(): void {
-    for (const [socket, connection] of this.#connections) {
-      if (connection.isIdle) {
-        socket.destroy();
-      }
+    if (this.#isClosingIdle) {
+      return;
     }
+    this.#isClosingIdle = true;
+    soon(() => {
+      this.#isClosingIdle = false;
+      for (const [socket, connection] of this.#connections) {
+        if (connection.isIdle) {
+          socket.destroy();
+        }
+      }
+    });
   }
 
   #received(response: ServerResponse, handler: RequestListener): void {
