@@ -57,6 +57,8 @@ export interface ReportedLoad {
   readonly neededBytes?: number;
   readonly reads: number;
   readonly writes: number;
+  /** Releases up to 0.7.0 count these among the reads and writes. */
+  readonly failed?: number;
 }
 
 /** The size and the state of a namespace. */

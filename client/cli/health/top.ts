@@ -34,7 +34,7 @@ export async function top(input: Input, { caller }: Connection): Promise<void> {
 
 async function screen(before: ClusterState, state: ClusterState, seconds: number): Promise<string> {
   const nodes = await tableText(
-    ["node", "reads/s", "writes/s", "busy", "processor", "memory"],
+    ["node", "reads/s", "writes/s", "busy", "processor", "memory", "failed/s"],
     state.nodes.map((node) =>
       nodeRow(
         before.nodes.find(({ id }) => id === node.id),
@@ -77,5 +77,6 @@ function nodeRow(
     share(load.busyMs, earlier.busyMs),
     share(load.processorMs, earlier.processorMs),
     sizeText(load.memoryBytes),
+    load.failed === undefined ? "" : perSecond(load.failed, earlier.failed ?? 0),
   ];
 }
