@@ -5,6 +5,8 @@ type Database = "log" | "state";
 const periodMs = 5000;
 /** A write that has ended counts with at most this time: a long hang says little about the next. */
 const endedMsMax = 10_000;
+/** A write in flight counts with at most a day, so that its time fits into a frame. */
+const waitingMsMax = 86_400_000;
 
 /**
  * Measures how long the synced writes of this node take. It counts whole ticks, and a pause of the
@@ -26,7 +28,8 @@ export class SyncTimes {
 
   /** Time for which the oldest write in flight has been waiting. */
   get waitingMs(): number {
-    return this.#since(Math.min(this.#startedMs.log, this.#startedMs.state));
+    const { log, state } = this.#startedMs;
+    return Math.min(waitingMsMax, this.#since(Math.min(log, state)));
   }
 
   /**

@@ -82,7 +82,7 @@ export function scanForm(kit: RouteKit) {
     skip_shard: listParameter(
       numberParameter({
         description:
-          "With `partial`: a shard to leave out without trying it, such as one that an earlier page has named.",
+          "With `partial`: a shard to leave out without trying it. That includes its readable keys, if an earlier page has lacked only some.",
         otherwise: null,
         min: 1,
         max: 2 ** 31 - 1,
