@@ -171,6 +171,8 @@ export class Caller {
   /** If set, the nodes of any other cluster refuse the requests with `wrong_cluster`. */
   clusterId: string | null = null;
   readonly #timeout: Duration;
+  /** Duration of the last successful attempt of a change that had no wait. */
+  #lastChangeMs = 0;
   readonly #closing = new AbortController();
   readonly #combiner: Combiner;
   readonly #limiters = new NodeLimiters();
@@ -335,7 +337,7 @@ export class Caller {
       const signals = signal ? [signal, closing] : [closing];
       const identity = await this.credentials.headers(signals, how.deadlineMs);
       const startMs = now();
-      const deadlineMs = Math.min(how.deadlineMs, startMs + limitMsOf(request, how.attempt));
+      const deadlineMs = Math.min(how.deadlineMs, startMs + this.#limitMsOf(request, how.attempt));
       const mayTakeLong = (request.waitMs ?? 0) > 0;
       const attempt = {
         url,
@@ -354,8 +356,8 @@ export class Caller {
       if (answer === null) {
         return null;
       }
-      if (!mayTakeLong && now() - startMs >= slowAnswerMs) {
-        this.endpoints.answeredSlowly();
+      if (!mayTakeLong) {
+        this.#recordDuration(request, answer.status, now() - startMs);
       }
       this.recordAnswer(endpoint, request, answer);
       this.credentials.wasAccepted ||= answer.status !== 401;
@@ -378,6 +380,25 @@ export class Caller {
       return unanswered(url, error);
     } finally {
       release();
+    }
+  }
+
+  /**
+   * Returns the time limit of an attempt. A change has at least twice the time of the last one,
+   * because on slow disks each new attempt would have to wait as long again.
+   */
+  #limitMsOf(request: ApiRequest, attempt: number): number {
+    const { waitMs = 0, attemptMs = attemptMsMin } = request;
+    const learnedMs = mayChange(request) ? 2 * this.#lastChangeMs : 0;
+    return Math.max(learnedMs, Math.min(attemptMs, attemptMsMin) * 2 ** attempt) + waitMs;
+  }
+
+  #recordDuration(request: ApiRequest, status: number, tookMs: number): void {
+    if (tookMs >= slowAnswerMs) {
+      this.endpoints.answeredSlowly();
+    }
+    if (status < 300 && mayChange(request)) {
+      this.#lastChangeMs = tookMs;
     }
   }
 
@@ -446,10 +467,6 @@ function restOf(request: ApiRequest, waitEndMs: number): ApiRequest {
 
 function idempotencyKeyOf({ name }: ApiRequest, { idempotencyKey }: WriteOptions): string {
   return idempotencyKey ?? name ?? randomName();
-}
-
-function limitMsOf({ waitMs = 0, attemptMs = attemptMsMin }: ApiRequest, attempt: number): number {
-  return Math.min(attemptMs, attemptMsMin) * 2 ** attempt + waitMs;
 }
 
 function permitKindOf(

@@ -14,7 +14,7 @@ import flotilla
 from flotilla import Increment
 from flotilla._core import calls, claims
 from flotilla._core.errors import Failure
-from flotilla._core.steps import Send, Sleep
+from flotilla._core.steps import Answer, Send, Sleep
 
 
 def answer(status: int, body: str = "", kind: str = "text/html") -> bytes:
@@ -257,3 +257,15 @@ def test_a_refused_token_is_followed_by_one_newer_token(connect, proxy, key, tok
     with pytest.raises(flotilla.NotDoneError, match="unauthenticated"):
         connect(proxy.url, token=iter(tokens).__next__).put(key, "x")
     assert b"".join(re.findall(rb"Bearer (.)", b"".join(proxy.requests))).decode() == expected
+
+
+def test_after_a_slow_change_the_next_one_gets_more_time(monkeypatch):
+    cluster = calls.Cluster(["http://a"], 60)
+    request = calls.Request("PUT", "/v1/kv/a")
+    plan = calls.call(cluster, request)
+    assert next(plan).silence == calls.SILENCE_MIN
+    monkeypatch.setattr(calls, "monotonic", lambda: time.monotonic() + 2.5)
+    with pytest.raises(StopIteration):
+        plan.send(Answer(200, {"content-type": "application/json"}, b"{}"))
+    assert next(calls.call(cluster, request)).silence >= 5
+    assert next(calls.call(cluster, calls.Request("GET", "/v1/kv/a"))).silence == calls.SILENCE_MIN

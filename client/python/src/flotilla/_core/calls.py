@@ -62,6 +62,8 @@ class Cluster:
         self.session = Session()
         self.turns = Turns()
         self.current = rng.randrange(len(urls))
+        #: Seconds that the last successful attempt of a change without a wait has taken.
+        self.change_seconds = 0.0
         #: When the cluster has last refused to keep a delay.
         self.keep_refused = -float("inf")
         #: When the refusal of a watch was last logged. A client may have thousands of them.
@@ -234,6 +236,7 @@ def call(cluster: Cluster, request: Request, timeout: Duration | None = None) ->
     if request.query.get("consistency") == "session":
         headers = {**headers, **cluster.session.headers()}
     upload = None if body is None or isinstance(body, bytes) else body
+    is_short_change = request.method not in ("GET", "HEAD") and upload is None and not request.wait
 
     def again() -> Send:
         attempts.follow()
@@ -242,7 +245,9 @@ def call(cluster: Cluster, request: Request, timeout: Duration | None = None) ->
     def attempt() -> Send:
         query = dict(request.query)
         wait = max(0.0, wait_end - monotonic())
-        silence = attempts.silence(request.silence, wait)
+        # On slow disks, each new attempt would have to wait as long as the last change.
+        learned = 2 * cluster.change_seconds if is_short_change else 0
+        silence = attempts.silence(max(request.silence, learned), wait)
         deadline = attempts.deadline
         if upload is None:
             # The node gives up first, so that it can still say that nothing was done.
@@ -260,6 +265,7 @@ def call(cluster: Cluster, request: Request, timeout: Duration | None = None) ->
     unknown = False
     sendings = 0
     while True:
+        started = monotonic()
         outcome = yield attempt()
         url = attempts.url
         if isinstance(outcome, Answer):
@@ -271,6 +277,8 @@ def call(cluster: Cluster, request: Request, timeout: Duration | None = None) ->
         if failure is None or failure.code in ("queue_empty", "locked"):
             cluster.was_accepted = True
         if failure is None:
+            if is_short_change:
+                cluster.change_seconds = monotonic() - started
             answer: Answer = outcome
             answer.follows_loss = unknown
             return answer
