@@ -92,7 +92,15 @@ export class Reconfigurations {
     this.requests = new ReconfigurationRequests({ ...shared, sizes: () => this.#sizes(), catchUp });
     const isDiskLow = (id: NodeId): boolean => multiRaft.peers.isDiskLow([id]);
     const mayTake = (id: NodeId): boolean => isConnected(id) && !isDiskLow(id);
-    this.namespaces = new NamespaceRequests({ ...options, mayTake, isDiskLow, archive, catchUp });
+    const confirm = (): Promise<void> => core.access.confirm();
+    this.namespaces = new NamespaceRequests({
+      ...options,
+      mayTake,
+      isDiskLow,
+      archive,
+      catchUp,
+      confirm,
+    });
     this.#opener = new NamespaceOpener({ ...shared, mayTake });
     this.#local = new LocalShards(options);
     core.peers.serve(groupsCall, (withOutlines) => this.#ownReport(withOutlines));

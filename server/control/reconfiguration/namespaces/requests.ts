@@ -29,6 +29,8 @@ interface NamespaceRequestsOptions extends Slicing {
   readonly propose: (command: MapCommand) => Promise<MetaOutcome>;
   /** Resolves when this node has the present map, or has waited long enough for it. */
   readonly catchUp: () => Promise<void>;
+  /** Like `catchUp`, but rejects if the meta shard does not answer. */
+  readonly confirm: () => Promise<void>;
   readonly archive: NamespaceArchive;
   readonly log: Pick<Log, "warn">;
 }
@@ -70,6 +72,9 @@ export class NamespaceRequests implements NamespaceOperations {
   async get(name: string): Promise<NamespaceShardRecord> {
     checkName(name);
     await this.#options.catchUp();
+    if (namespaceNamed(this.#map(), name) === undefined) {
+      await this.#options.confirm();
+    }
     const shard = namespaceNamed(this.#map(), name);
     if (shard === undefined) {
       throw new ServiceError("no_such_namespace", `there is no namespace ${name}`);

@@ -64,9 +64,9 @@ const userRoutes: Routes = (app, kit) => {
     return { status: created ? 201 : 200, body: jsonUser(changedIn(kit.access.state.users, name)) };
   });
   app.put<Put>(`${users}/:name`, { schema: { body: userBody }, ...put });
-  app.get<Named>(`${users}/:name`, { config: admin(accessDocs.showUser) }, (request) => {
+  app.get<Named>(`${users}/:name`, { config: admin(accessDocs.showUser) }, async (request) => {
     refuseQuery(request);
-    return jsonUser(userOf(kit, request.params.name));
+    return jsonUser(await userOf(kit, request.params.name));
   });
   app.delete<Named>(
     `${users}/:name`,
@@ -189,9 +189,9 @@ const roleRoutes: Routes = (app, kit) => {
     return { status: created ? 201 : 200, body: jsonRole(changedIn(kit.access.state.roles, name)) };
   });
   app.put<Put>(`${roles}/:name`, { schema: { body: roleBody }, ...put });
-  app.get<Named>(`${roles}/:name`, { config: admin(accessDocs.showRole) }, (request) => {
+  app.get<Named>(`${roles}/:name`, { config: admin(accessDocs.showRole) }, async (request) => {
     refuseQuery(request);
-    return jsonRole(roleOf(kit, request.params.name));
+    return jsonRole(await roleOf(kit, request.params.name));
   });
   app.delete<Named>(
     `${roles}/:name`,
@@ -260,7 +260,11 @@ function changedIn<T>(all: ReadonlyMap<string, T>, name: string): T {
   return changed;
 }
 
-function userOf({ access }: RouteKit, name: string): User {
+/** This node's copy may be old, so only the meta shard can tell that a name does not exist. */
+async function userOf({ access }: RouteKit, name: string): Promise<User> {
+  if (!access.state.users.has(name)) {
+    await access.confirm();
+  }
   const user = access.state.users.get(name);
   if (user === undefined) {
     throw new ServiceError("no_such_user", `there is no user ${JSON.stringify(name)}`);
@@ -268,7 +272,10 @@ function userOf({ access }: RouteKit, name: string): User {
   return user;
 }
 
-function roleOf({ access }: RouteKit, name: string): AccessRole {
+async function roleOf({ access }: RouteKit, name: string): Promise<AccessRole> {
+  if (!access.state.roles.has(name)) {
+    await access.confirm();
+  }
   const role = access.state.roles.get(name);
   if (role === undefined) {
     throw new ServiceError("no_such_role", `there is no role ${JSON.stringify(name)}`);
