@@ -152,11 +152,13 @@ export function stepCandidate(
  * date, and this replica is not bound to a leader (R12).
  */
 export function answerPreVote(core: Core, message: RequestPreVote): void {
-  const granted =
-    message.term > core.term &&
-    !core.isQuarantined &&
-    !isBoundToLeader(core) &&
-    core.log.isUpToDate(message.lastIndex, message.lastTerm);
+  const isNewer = message.term > core.term;
+  const isUpToDate = core.log.isUpToDate(message.lastIndex, message.lastTerm);
+  const granted = isNewer && !core.isQuarantined && !isBoundToLeader(core) && isUpToDate;
+  if (isNewer && !isUpToDate && core.vote === null) {
+    // The sender has given up the election of this term, and cannot win the next one.
+    core.election.awaitsVotes = false;
+  }
   if (granted && core.role.type === "preCandidate" && message.from < core.id) {
     // Otherwise both would become candidates, and split the vote until the next timeout.
     becomeFollower(core, core.term, null);
@@ -224,6 +226,7 @@ export function answerVote(core: Core, message: RequestVote): void {
 function countVotes(core: Core, role: PreCandidate | Candidate): void {
   const result = quorumVote(core.configuration, (voter) => role.votes.get(voter));
   if (result === "lost") {
+    core.election.awaitsVotes = false;
     becomeFollower(core, core.term, null);
   } else if (result === "won") {
     if (role.type === "preCandidate") {

@@ -1,5 +1,6 @@
 import { hasFeature } from "../../cluster/feature-level.ts";
 import type { MultiRaft } from "../../cluster/multiraft/multi-raft.ts";
+import { hangMs } from "../../cluster/multiraft/peers/sync-times.ts";
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
 import type { Reconfiguration } from "../../cluster/sharding/reconfiguration.ts";
 import { metaShard } from "../../cluster/types.ts";
@@ -50,7 +51,9 @@ interface MetaShardOptions {
   readonly clock: () => number;
 }
 
+/** Time that a change gets, and the number of syncs that it gets in addition. */
 const proposeTimeoutMs = 5000;
+const proposeSyncs = 4;
 /** Time that a quorum gets for `confirm`, and the interval between two attempts. */
 const confirmMs = 2000;
 const pauseMs = 50;
@@ -204,8 +207,12 @@ export class MetaShard {
   }
 
   #execute(command: MetaCommand, onLostAnswer?: () => void): Promise<Uint8Array> {
-    const { router, clock } = this.#options;
-    const context = ownContext(clock() + proposeTimeoutMs, { requestId: "cluster-map" });
+    const { router, replicas, leaders, majorities, clock } = this.#options;
+    const leader = leaders.leader(metaShard);
+    const voters = majorities.votersOf(metaShard);
+    const syncMs = leader === null ? 0 : replicas.multiRaft.peers.majoritySyncMs(leader, voters);
+    const timeoutMs = proposeTimeoutMs + proposeSyncs * Math.min(syncMs, hangMs);
+    const context = ownContext(clock() + timeoutMs, { requestId: "cluster-map" });
     return router.executeEncoded(metaShard, encodeMetaCommand(command), context, onLostAnswer);
   }
 }

@@ -1,11 +1,17 @@
+import { quorumVote } from "../../raft/quorum.ts";
 import { type LogIndex, metaShard, type NodeId, type ShardId, type Term } from "../../types.ts";
 import { type DesiredReplicas, sameMembers } from "../interfaces/desired-replicas.ts";
 import type { HandOverReason, LeadershipPlan } from "../interfaces/events.ts";
 import { roundTripTo } from "../peers/distances.ts";
 import type { GroupsHost } from "../peers/groups-host.ts";
+import type { PeerView } from "../peers/peer-view.ts";
 import type { Replica } from "../replica/replica.ts";
 import { bestPlaced, type LeadershipView, type LedGroup, planLeaderships } from "./plan.ts";
 import { bestSuccessor, isReadyToLead } from "./successors.ts";
+
+interface HandOversHost extends GroupsHost {
+  readonly peerView: PeerView;
+}
 
 /** Each check multiplies the request counts by this factor, so that recent requests count most. */
 const requestDecay = 0.9;
@@ -39,7 +45,7 @@ const fasterFactor = 4;
  * is being drained, when it stops, and when its disk hangs.
  */
 export class HandOvers {
-  readonly #host: GroupsHost;
+  readonly #host: HandOversHost;
   readonly #wake: (replica: Replica) => void;
   /** Leaders that an operator has chosen. Distances and loads do not move their groups. */
   readonly #chosen = new Map<ShardId, Choice>();
@@ -50,7 +56,7 @@ export class HandOvers {
   #reasonSince = 0;
 
   /** @param wake makes a group tick, if it is idle */
-  constructor(host: GroupsHost, wake: (replica: Replica) => void) {
+  constructor(host: HandOversHost, wake: (replica: Replica) => void) {
     this.#host = host;
     this.#wake = wake;
   }
@@ -226,17 +232,22 @@ export class HandOvers {
   }
 
   /**
-   * Hands over the groups for which a follower has a much faster disk. If all disks are slow, this
-   * node keeps its groups, and goes on answering reads.
+   * Hands over the groups in which a majority has much faster disks. Otherwise the election and all
+   * writes would wait for a slow disk, too. This node then keeps the group, and answers its reads.
    *
    * @param waitingMs time for which a write of this node has been waiting
    */
   toFasterDisks(waitingMs: number): void {
-    const { peers, options } = this.#host;
-    const isFaster = (id: NodeId): boolean => fasterFactor * peers.syncMs(id) <= waitingMs;
-    const left = this.#led().filter(
-      (replica) => replica.raft.status().transferTarget === null && this.#leave(replica, isFaster),
-    );
+    const { peers, peerView, options } = this.#host;
+    const isFaster = (id: NodeId): boolean =>
+      peerView.isReachable(id) && fasterFactor * peers.syncMs(id) <= waitingMs;
+    const left = this.#led().filter((replica) => {
+      const { configuration, progress, transferTarget } = replica.raft.status();
+      const votesSoon = (id: NodeId): boolean =>
+        progress.get(id)?.isQuarantined === false && isFaster(id);
+      const isUseful = transferTarget === null && quorumVote(configuration, votesSoon) === "won";
+      return isUseful && this.#leave(replica, isFaster);
+    });
     if (left.length > 0) {
       options.events.onStuckWrite?.(
         waitingMs,

@@ -3,6 +3,7 @@ import type { RoundTrips } from "../interfaces/load.ts";
 import { type Distances, majorityMs } from "./distances.ts";
 import type { GroupsHost } from "./groups-host.ts";
 import type { SilentPeers } from "./silent-peers.ts";
+import { hangMs } from "./sync-times.ts";
 
 /** Tells whether other nodes can be reached, how soon they answer, and whether they have space. */
 export class PeerView {
@@ -36,6 +37,14 @@ export class PeerView {
     const isLow = (id: NodeId): boolean =>
       id === options.nodeId ? options.space() !== "ok" : peers.isDiskLow(id);
     return voters.length > 0 && 2 * voters.filter(isLow).length >= voters.length;
+  }
+
+  /** Returns whether a write of this node, or of a reachable peer, hangs. */
+  isDiskHanging(id: NodeId): boolean {
+    const { options, peers, syncs } = this.#host;
+    return id === options.nodeId
+      ? syncs.waitingMs > hangMs
+      : peers.syncMs(id) > hangMs && this.isReachable(id);
   }
 
   /**

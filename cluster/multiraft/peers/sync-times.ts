@@ -3,8 +3,11 @@ type Database = "log" | "state";
 
 /** A write that has ended is remembered for one to two periods. */
 const periodMs = 5000;
-/** A write that has ended counts with at most this time: a long hang says little about the next. */
-const endedMsMax = 10_000;
+/**
+ * A disk hangs while a write has waited for longer. A write that has ended counts with at most this
+ * time, because a long hang says little about the next write.
+ */
+export const hangMs = 10_000;
 /** A write in flight counts with at most a day, so that its time fits into a frame. */
 const waitingMsMax = 86_400_000;
 
@@ -45,7 +48,7 @@ export class SyncTimes {
   }
 
   end(database: Database): void {
-    this.#latestMs = Math.min(endedMsMax, this.#since(this.#startedMs[database]));
+    this.#latestMs = Math.min(hangMs, this.#since(this.#startedMs[database]));
     this.#presentMs = Math.max(this.#presentMs, this.#latestMs);
     this.#startedMs[database] = Infinity;
   }
