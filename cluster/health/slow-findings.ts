@@ -1,6 +1,6 @@
 import { waitCommand, type FindingText } from "./advice.ts";
-import type { ShardState } from "./evidence.ts";
-import { shardNames, sizeText } from "./format.ts";
+import { isDown, type ShardState } from "./evidence.ts";
+import { contentOf, shardNames, sizeText } from "./format.ts";
 import { type FindingRule, when } from "./rule.ts";
 import type { Situation } from "./situation.ts";
 
@@ -9,9 +9,17 @@ const lagMax = 1000;
 /** The same in bytes, for all replicas of a node together. */
 const lagBytesMax = 64 * 2 ** 20;
 const namedUsersMax = 5;
+/** Duration of a sync from which a disk hangs, and nodes refuse the writes that need it. */
+const hangMs = 10_000;
 
 /** The rows of the table of findings about parts that work, but do not keep up. */
 export const slowRules = {
+  writes_stalled: {
+    level: "outage",
+    meaning: "Hanging disks leave a shard no majority that can store a write",
+    alert: "FlotillaWritesStalled",
+    find: stalledWrites,
+  },
   link_unstable: {
     level: "problem",
     meaning: "The link between two nodes keeps breaking, stalling or losing packets",
@@ -53,6 +61,19 @@ export const slowRules = {
     },
   },
 } as const satisfies Readonly<Record<string, FindingRule>>;
+
+function stalledWrites({ state, facts, working }: Situation): readonly FindingText[] {
+  const hangs = (id: string): boolean => (facts.get(id)?.slowSyncMs ?? 0) > hangMs;
+  const cannotStore = (id: string): boolean => hangs(id) || isDown(id, state.nodes);
+  const shards = working.filter(
+    ({ voters }) => 2 * voters.filter(cannotStore).length >= voters.length,
+  );
+  const nodes = [...new Set(shards.flatMap(({ voters }) => voters.filter(hangs)))].sort();
+  return when(nodes.length > 0, [
+    `${contentOf(shards)} cannot be changed, because syncs hang on ${nodes.join(", ")}.`,
+    "Check these disks with `iostat -x 1`, and start any node that is down. Stop no node, because reads still work.",
+  ]);
+}
 
 /** Returns what to check if these shards take long to elect their leaders. */
 export function slowElectionAdvice(

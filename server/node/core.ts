@@ -200,6 +200,7 @@ function localWorkOf(
     isReachable: (peer) => multiRaft.peers.isReachable(peer),
     haltOf: (shard) => multiRaft.replica(shard)?.shardHalt ?? leaders.halt(shard),
     isDiskLow: (voters) => multiRaft.peers.isDiskLow(voters),
+    isDiskHanging: (node) => multiRaft.peers.isDiskHanging(node),
   });
   const localReads = new LocalReads({
     ...env,

@@ -5,7 +5,7 @@ import { latin1Of } from "../../storage/disk/key-ranges.ts";
 import type { RequestContext } from "../base/api/service.ts";
 import { type ClientRights, rightLost } from "./client-rights.ts";
 import { writeRefused } from "./damage.ts";
-import { homeInReason, outcomeUnknown, overloadOf, tooMuchQueued } from "./failures.ts";
+import { disksHang, homeInReason, outcomeUnknown, overloadOf, tooMuchQueued } from "./failures.ts";
 import type { Forwarder } from "./forwarder.ts";
 import type { FreeKeys } from "./free-keys.ts";
 import type { LeaderTable } from "./leader-table.ts";
@@ -93,6 +93,10 @@ export class AttemptSender {
     to: NodeId,
     write: RoutedWrite,
   ): Promise<AttemptOutcome<AppliedResult>> | AttemptOutcome<never> {
+    const stalled = this.#unlessDisksWork(routed);
+    if (stalled !== null) {
+      return stalled;
+    }
     if (to !== this.#options.nodeId) {
       return this.#forwardWrite(routed, to, write.forwardedBytes(routed.shard));
     }
@@ -148,6 +152,12 @@ export class AttemptSender {
     }
   }
 
+  /** Refuses a write that would wait for hanging disks, and so get an unknown outcome. */
+  #unlessDisksWork(routed: RoutedRequest): AttemptOutcome<never> | null {
+    const hanging = this.#options.majorities.hangingDisks(routed.shard);
+    return hanging.length === 0 ? null : this.#refused(routed, disksHang(routed.shard, hanging));
+  }
+
   /** A damaged leader hands over to another voter, if there is one. */
   #damaged(routed: RoutedRequest): AttemptOutcome<never> {
     const { shard } = routed;
@@ -162,6 +172,10 @@ export class AttemptSender {
     to: NodeId,
     bytes: Uint8Array,
   ): Promise<AttemptOutcome<AppliedResult>> {
+    const stalled = this.#unlessDisksWork(routed);
+    if (stalled !== null) {
+      return Promise.resolve(stalled);
+    }
     if (to !== this.#options.nodeId) {
       return this.#forwardWrite(routed, to, bytes);
     }

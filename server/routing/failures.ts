@@ -80,6 +80,15 @@ export function diskFull(shard: ShardId): ServiceError {
   );
 }
 
+/** Returns the error for a command that was refused, because too many disks of its shard hang. */
+export function disksHang(shard: ShardId, nodes: readonly NodeId[]): ServiceError {
+  return new ServiceError(
+    "overloaded",
+    `shard ${shard} cannot store writes, because syncs hang on ${nodes.join(", ")}; nothing was done: check these disks`,
+    { shard, retryAfterMs },
+  );
+}
+
 /** Returns the error for a command that found its queue full, or has waited there too long. */
 export function tooMuchQueued(shard: ShardId): ServiceError {
   return new ServiceError(

@@ -10,6 +10,7 @@ interface MajoritiesOptions {
   readonly haltOf: (shard: ShardId) => Halt | null;
   /** Returns whether too many of these voters have full disks for a majority to store data. */
   readonly isDiskLow: (voters: readonly NodeId[]) => boolean;
+  readonly isDiskHanging: (node: NodeId) => boolean;
   readonly clock: () => number;
   readonly timers: Timers;
 }
@@ -55,6 +56,7 @@ export class Majorities {
   /** The time of the last contact with each other node that votes in a shard. */
   readonly #contactMs = new Map<NodeId, number>();
   #missing: ReadonlySet<NodeId> = new Set();
+  #hanging: readonly NodeId[] = none;
   #lastTickMs: number | null = null;
   #reconnectsUntilMs = 0;
   /** Includes waits that have ended since the last check. */
@@ -82,9 +84,9 @@ export class Majorities {
     }
   }
 
-  /** Updates which nodes are missing. Call at every tick. */
+  /** Updates which nodes are missing, and whose disks hang. Call at every tick. */
   tick(): void {
-    const { isReachable, clock } = this.#options;
+    const { nodeId, isReachable, isDiskHanging, clock } = this.#options;
     const nowMs = clock();
     if (this.#lastTickMs !== null && nowMs - this.#lastTickMs >= longPauseMs) {
       this.#reconnectsUntilMs = nowMs + reconnectMs;
@@ -100,6 +102,7 @@ export class Majorities {
       }
     }
     this.#missing = missing;
+    this.#hanging = [nodeId, ...this.#contactMs.keys()].filter((node) => isDiskHanging(node));
   }
 
   /**
@@ -150,6 +153,20 @@ export class Majorities {
   /** Whether the disks of the shard's voters are so full that no majority could store more data. */
   isDiskLow(shard: ShardId): boolean {
     return this.#options.isDiskLow(this.#voters.get(shard) ?? none);
+  }
+
+  /**
+   * Returns the voters whose hanging disks leave a shard no majority that can store a write, in
+   * alphabetical order. Returns an empty list if there is one, or if the majority itself is lost.
+   */
+  hangingDisks(shard: ShardId): readonly NodeId[] {
+    if (this.#hanging.length === 0 || this.lacksMajority(shard)) {
+      return none;
+    }
+    const voters = this.#options.groupOf(shard)?.voters ?? this.votersOf(shard);
+    const hanging = voters.filter((voter) => this.#hanging.includes(voter));
+    const missing = voters.filter((voter) => this.#missing.has(voter));
+    return 2 * (hanging.length + missing.length) >= voters.length ? hanging.sort() : none;
   }
 
   /** Whether a majority can be reached now. Without one, the shard soon counts as lost. */

@@ -1,6 +1,7 @@
 import type { MultiRaft } from "../../cluster/multiraft/multi-raft.ts";
 import type { Status } from "../../cluster/raft/status.ts";
 import { isInUse } from "../../cluster/sharding/shard-changes.ts";
+import type { NodeId } from "../../cluster/types.ts";
 import { isRestoring } from "../../storage/commands/restore-commands.ts";
 import type { DatabaseLogStore } from "../../storage/log/database-log-store.ts";
 import { KvStateMachine } from "../../storage/machine/kv-state-machine.ts";
@@ -307,6 +308,15 @@ function declareOutages(declare: MetricDeclarations<ScrapeState>) {
       ({ map, parts }) =>
         (map?.shards ?? [])
           .filter((shard) => isInUse(shard) && parts.majorities.haltOf(shard.id) !== null)
+          .map(({ id }) => [id, 1]),
+    ),
+    shardStalled: declare.computed(
+      "shard_stalled",
+      "1 for each shard in use that refuses writes, because too many of its disks hang. Other shards have no series.",
+      ["shard"],
+      ({ map, parts }) =>
+        (map?.shards ?? [])
+          .filter((shard) => isInUse(shard) && parts.majorities.hangingDisks(shard.id).length > 0)
           .map(({ id }) => [id, 1]),
     ),
     slowestFailoverSeconds: declare.plainComputed(
@@ -756,11 +766,10 @@ function spareVoters(status: Status, multiRaft: MultiRaft): number | undefined {
   if (status.role !== "leader" || voters.length < 3) {
     return undefined;
   }
-  const working = voters.filter(
-    (id) =>
-      id === status.id ||
-      (multiRaft.peers.isReachable(id) && status.progress.get(id)?.isQuarantined === false),
-  );
+  const { peers } = multiRaft;
+  const isPresent = (id: NodeId): boolean =>
+    id === status.id || (peers.isReachable(id) && status.progress.get(id)?.isQuarantined === false);
+  const working = voters.filter((id) => isPresent(id) && !peers.isDiskHanging(id));
   const majority = Math.floor(voters.length / 2) + 1;
   return Math.max(0, working.length - majority);
 }

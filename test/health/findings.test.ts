@@ -380,6 +380,12 @@ const cases: Record<string, [Scene, string, RegExp?, RegExp?]> = {
     /^n3 has an unstable link to n1/,
   ],
   "a slow disk": [{ facts: { slowSyncMs: 1500 } }, "warning disk_slow", /disk of n2 .* 1\.5 s/],
+  "a hanging disk": [{ facts: { slowSyncMs: 15_000 } }, "warning disk_slow"],
+  "a hanging disk of one of two voters": [
+    { ...voters("n1", "n2"), facts: { slowSyncMs: 15_000 } },
+    "bad replicas_missing writes_stalled disk_slow",
+    /cannot be changed, because syncs hang on n2\./,
+  ],
   "a new replica behind": [
     { ids: four, ...voters(...three), local: () => ({ lag_entries: { n4: 5000 } }) },
     "healthy",

@@ -28,6 +28,7 @@ export const majorityOptions = {
   groupOf: () => null,
   isReachable: () => true,
   isDiskLow: () => false,
+  isDiskHanging: () => false,
   haltOf: () => null,
   clock,
   timers: systemTimers,

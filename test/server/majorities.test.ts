@@ -17,6 +17,7 @@ function setUp() {
     haltOf: () => null,
     isReachable: (peer) => reachable.includes(peer),
     isDiskLow: () => false,
+    isDiskHanging: () => false,
     clock: () => nowMs,
     timers: {
       after: (delayMs, run) => {

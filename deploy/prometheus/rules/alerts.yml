@@ -427,6 +427,15 @@ groups:
           summary: "Shards refuse writes, because disks are nearly full"
           description: "`flotilla status` says how much space each node needs."
           runbook: '{{ or $externalLabels.flotilla_url "http://localhost:8080" }}/docs/troubleshooting.md#flotillawritesrefused'
+      - alert: FlotillaWritesStalled
+        expr: max by (job, namespace, cluster) (flotilla_health_findings{code="writes_stalled"}) > 0
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: "Shards store no writes, because disks hang"
+          description: "`flotilla status` names the nodes."
+          runbook: '{{ or $externalLabels.flotilla_url "http://localhost:8080" }}/docs/troubleshooting.md#flotillawritesstalled'
       - alert: FlotillaRestoreIncomplete
         expr: max by (job, namespace, cluster) (flotilla_health_findings{code="restore_incomplete"}) > 0
         for: 1h
@@ -523,7 +532,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Syncs of a node take a second or more"
+          summary: "Syncs of a node take a quarter of a second or more"
           description: "`flotilla status` names the node."
           runbook: '{{ or $externalLabels.flotilla_url "http://localhost:8080" }}/docs/troubleshooting.md#flotilladiskslow'
       - alert: FlotillaReplicationImpaired

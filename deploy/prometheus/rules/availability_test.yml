@@ -431,3 +431,18 @@ tests:
       - expr: flotilla:outage_seconds:max + 0
         eval_time: 4m
         exp_samples: [{ labels: '{job="kv"}', value: 0 }]
+
+  - name: A shard whose disks hang is unavailable, although it has a leader
+    interval: 15s
+    input_series:
+      - { series: 'up{job="kv",instance="n1"}', values: "1x20" }
+      - { series: 'flotilla_build_info{job="kv",instance="n1"}', values: "1x20" }
+      - { series: 'flotilla_shard_stalled{job="kv",instance="n1",shard="1"}', values: "_x10 1x10" }
+      - series: 'flotilla_raft_has_leader{job="kv",instance="n1",shard="1"}'
+        values: "1x20"
+      - series: 'flotilla_shard_unavailable_seconds_total{job="kv",instance="n1",shard="1"}'
+        values: "0x20"
+    promql_expr_test:
+      - expr: flotilla:availability:ratio + 0
+        eval_time: 4m
+        exp_samples: [{ labels: '{job="kv"}', value: 0 }]

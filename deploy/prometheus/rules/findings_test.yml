@@ -140,6 +140,21 @@ tests:
               summary: "Shards refuse writes, because disks are nearly full"
               description: "`flotilla status` says how much space each node needs."
               runbook: http://localhost:8080/docs/troubleshooting.md#flotillawritesrefused
+  - name: writes_stalled fires after 30s
+    interval: 1m
+    input_series:
+      - series: flotilla_health_findings{job="flotilla",instance="n1",code="writes_stalled"}
+        values: 0 1x70
+    alert_rule_test:
+      - { eval_time: 1m, alertname: FlotillaWritesStalled }
+      - eval_time: 3m
+        alertname: FlotillaWritesStalled
+        exp_alerts:
+          - exp_labels: { job: flotilla, severity: critical }
+            exp_annotations:
+              summary: "Shards store no writes, because disks hang"
+              description: "`flotilla status` names the nodes."
+              runbook: http://localhost:8080/docs/troubleshooting.md#flotillawritesstalled
   - name: restore_incomplete fires on any node, after 1h
     interval: 1m
     input_series:
@@ -316,7 +331,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: flotilla, severity: warning }
             exp_annotations:
-              summary: "Syncs of a node take a second or more"
+              summary: "Syncs of a node take a quarter of a second or more"
               description: "`flotilla status` names the node."
               runbook: http://localhost:8080/docs/troubleshooting.md#flotilladiskslow
   - name: nodes_disagree and replicas_behind fire without any other metric, after 15m

@@ -75,12 +75,12 @@ groups:
           (flotilla:last_voter_scrape:timestamp_seconds > bool 0)
           unless on (job, namespace, cluster) (flotilla_raft_has_leader unless on (job, namespace, cluster, instance) (up == 0 or time() - timestamp(up) > 150 or flotilla_node_role{role="reader"} == 1))
           and on (job, namespace, cluster) (flotilla:up == 0 or last_over_time(flotilla:last_voter_scrape:timestamp_seconds[1m] offset 1m))
-      # Whether each shard works: a voting node knows its leader, and it has not halted. So a node
-      # that is cut off changes nothing. While no node answers, the rule reads its own results to
-      # know which shards there are.
+      # Whether each shard works: a voting node knows its leader, and it has not halted or
+      # stalled. So a node that is cut off changes nothing. While no node answers, the rule reads
+      # its own results to know which shards there are.
       - record: flotilla:shard_up
         expr: >-
-          max by (job, namespace, cluster, shard) (((flotilla_shard_leaderless or flotilla_shard_halted) * 0 or flotilla_raft_has_leader) unless on (job, namespace, cluster, instance) (up == 0 or time() - timestamp(up) > 150 or flotilla_node_role{role="reader"} == 1))
+          max by (job, namespace, cluster, shard) (((flotilla_shard_leaderless or flotilla_shard_halted or flotilla_shard_stalled) * 0 or flotilla_raft_has_leader) unless on (job, namespace, cluster, instance) (up == 0 or time() - timestamp(up) > 150 or flotilla_node_role{role="reader"} == 1))
           or (flotilla:shard_up * 0 and on (job, namespace, cluster) flotilla:voters_silent)
       # The share of the last scrape interval in which each shard worked. The replica that has
       # counted least time without a leader decides, among those that have watched the whole
@@ -94,7 +94,7 @@ groups:
           clamp_min(1 - irate(flotilla_shard_unavailable_seconds_total[5m]), 0) and flotilla_raft_has_leader
           unless on (job, namespace, cluster, instance) (up == 0 or time() - timestamp(up) > 150 or idelta(up[5m]) != 0 or idelta(process_start_time_seconds[5m]) != 0 or flotilla_node_role{role="reader"} == 1)
           unless on (job, namespace, cluster, instance) (time() - timestamp(up) > 1 + 300 / count_over_time(up[5m]) or idelta(scrape_duration_seconds[5m]) < -1)
-          unless ((flotilla_shard_leaderless or flotilla_shard_halted) and flotilla_raft_has_leader == 1))
+          unless ((flotilla_shard_leaderless or flotilla_shard_halted or flotilla_shard_stalled) and flotilla_raft_has_leader == 1))
           or flotilla:shard_up * clamp_min(flotilla:shard_availability:ratio, 0.5)
           or flotilla:shard_up
       - record: flotilla:availability:ratio

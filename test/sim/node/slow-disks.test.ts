@@ -89,6 +89,40 @@ test("a forwarded write is not sent again while it waits for two syncs of 3 s", 
   }
 });
 
+test("a candidate that loses with slow disks does not delay the next election", async () => {
+  const cluster = await start(3, config);
+  slowDown(cluster, 1300);
+  await write(cluster, "n1", 4000);
+  await cluster.pass(5000);
+  const names = ["n1", "n2", "n3"];
+  const candidate = () => names.find((name) => raftOf(cluster, name).role === "candidate");
+  cluster.machine("n1").pause();
+  const { router } = cluster.node("n3");
+  void router.execute(key, make.put("k", "v"), cluster.context("n3"), null).catch(() => {});
+  await cluster.until(() => candidate() !== undefined, 2000);
+  const loser = raftOf(cluster, candidate() ?? "");
+  // The leader sends that write to the third node before it learns of the election.
+  cluster.machine("n1").resume("io");
+  await cluster.until(() => loser.role === "follower", 8000);
+  assert.equal(loser.leader, null);
+  await cluster.until(() => candidate() !== undefined, 2000);
+});
+
+test("a change of the cluster waits for two syncs of 3 s", async () => {
+  const cluster = await start(4, config);
+  slowDown(cluster, 3000);
+  await write(cluster, "n1", 7000);
+  await cluster.pass(20_000);
+  const first = cluster
+    .node("n1")
+    .router.execute(key, make.put("k", "v"), cluster.context("n1"), null);
+  await cluster.pass(100);
+  const { id } = cluster.machine("n4");
+  const job = await ask(cluster, "n1", (requests, at) => requests.vacate(id, false, at + 50_000));
+  assert.equal(job.kind, "drain");
+  await first;
+});
+
 test("a cluster elects leaders when its disks have become slow while it was idle", async () => {
   const cluster = await start(3, config);
   await cluster.pass(30_000);
@@ -137,6 +171,32 @@ test("while all disks hang, reads go on, and the disk that does not return loses
   cluster.machines.slice(1).forEach(({ disk }) => disk.recover());
   await cluster.until(() => ledBy(cluster, "n2") + ledBy(cluster, "n3") === 2, 15_000);
 });
+
+for (const other of ["hangs", "is dead"]) {
+  test(`a leader whose disk hangs stays if a follower ${other}, and refuses writes`, async () => {
+    const cluster = await start(3, config);
+    const { term } = raftOf(cluster, "n1");
+    const hanging = cluster.machines.slice(0, other === "hangs" ? 2 : 1);
+    hanging.forEach(({ disk }) => (disk.isHanging = true));
+    if (other === "is dead") {
+      cluster.machine("n2").end("killed");
+    }
+    const put = (name: string) =>
+      cluster.node(name).router.execute(key, make.put("k", name), cluster.context(name), null);
+    const failureOf = (name: string) => put(name).then(String, (error: Error) => error.message);
+    assert.match(await cluster.run("n1", () => failureOf("n1"), 11_000), /may or may not/);
+    await cluster.pass(1000);
+    for (const name of ["n1", "n3"]) {
+      await read(cluster, name);
+      const refusal = `syncs hang on ${hanging.map(({ id }) => id).join(", ")}; nothing was done`;
+      assert.match(await cluster.run(name, () => failureOf(name), 10), new RegExp(refusal));
+    }
+    assert.equal(raftOf(cluster, "n1").term, term);
+    hanging.forEach(({ disk }) => disk.recover());
+    await cluster.pass(500);
+    await write(cluster, "n3", 100);
+  });
+}
 
 test("a node is drained while all disks are slow and clients write", async () => {
   const cluster = await start(4, config);
