@@ -3,8 +3,8 @@ import { errorDefinitions, ServiceError } from "./errors.ts";
 import type { MetaDecision } from "./meta-changes.ts";
 import type { RequestContext, Served } from "./service.ts";
 
-/** Precedes the text of a refusal, which may say that nothing was done. */
-const partlyDone = "an earlier step may have been applied, and a later one was refused";
+/** Follows the text of a refusal, which may say that nothing was done. */
+const partlyDone = "(that is about the last step: an earlier step may have been applied)";
 
 /** The context of a request that makes several writes. */
 export interface WritingContext extends RequestContext {
@@ -27,7 +27,7 @@ export class WriteTracker {
       return await request(writes);
     } catch (cause) {
       throw writes.#hasWritten && isRefusal(cause)
-        ? new ServiceError(cause.code, `${partlyDone}: ${cause.message}`, {
+        ? new ServiceError(cause.code, `${cause.message} ${partlyDone}`, {
             ...cause.options,
             applied: "unknown",
             cause,

@@ -143,7 +143,8 @@ export class ModelCluster {
       });
     const router = { featureLevel: this.disk.level, executeShard };
     const env = { clock: () => this.#around.time.now, log: { debug() {} } };
-    return new Closures({ env, meta, router } as never, null as never);
+    const majorities = { lacksMajority: () => false, haltOf: () => null };
+    return new Closures({ env, meta, router, majorities } as never, null as never);
   }
 
   /** Sets all clocks. */
