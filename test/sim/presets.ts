@@ -308,9 +308,12 @@ function slow(seed: number, random: Prng): Plan {
     faultMs: 2000 + 10 * syncMs,
   });
   const has = (share: number): boolean => !isCalm && random.chance(share);
+  // The clients of `namespaces` wait for no answer. With slower disks, more of their requests are
+  // open at once than the search for an order can decide.
+  const etcd = syncMs < 500 ? namespaces : tenants;
   const parts: Parts = [
     ...[slowDisks(syncMs, isCalm), has(0.9) && randomHarms, keys, watches],
-    ...[has(0.3) && transactions(false), has(0.2) && namespaces, has(0.2) && queues],
+    ...[has(0.3) && transactions(false), has(0.2) && etcd, has(0.2) && queues],
     ...[has(0.2) && shards(1), nodes > 3 && has(0.4) && drains, has(0.2) && backups],
   ];
   return planOf(patient(scenario, 1500 + 8 * syncMs), random, parts, { isCalm });
