@@ -315,6 +315,8 @@ function slow(seed: number, random: Prng): Plan {
     ...[slowDisks(syncMs, isCalm), has(0.9) && randomHarms, keys, watches],
     ...[has(0.3) && transactions(false), has(0.2) && etcd, has(0.2) && queues],
     ...[has(0.2) && shards(1), nodes > 3 && has(0.4) && drains, has(0.2) && backups],
+    // This adds no faults. It tells the checks that keys have moved.
+    steps(),
   ];
   return planOf(patient(scenario, 1500 + 8 * syncMs), random, parts, { isCalm });
 }
