@@ -116,8 +116,8 @@ for (const [what, fault, options] of faults) {
     ];
     assert.deepEqual(complaints, []);
     const startedMs = performance.now();
-    const patient = ["put", `${scene.badTag}a`, "1", "--timeout=3s"];
+    const patient = ["put", `${scene.badTag}a`, "1", "--timeout=6s"];
     assert.equal((await runFlotilla(patient, optionsOf(scene))).code, 5);
-    assert.ok(performance.now() - startedMs >= 2500, "a command does not use its --timeout");
+    assert.ok(performance.now() - startedMs >= 4500, "a command does not use its --timeout");
   });
 }

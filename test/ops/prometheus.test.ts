@@ -39,6 +39,7 @@ const rare = [
   "flotilla_replica_halted_entry",
   "flotilla_shard_halted",
   "flotilla_shard_leaderless",
+  "flotilla_shard_stalled",
   "flotilla_snapshot_duration_seconds",
   "flotilla_snapshot_failures_total",
   "flotilla_snapshots_total",
