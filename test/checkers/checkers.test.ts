@@ -223,4 +223,12 @@ describe("The check of queues", () => {
     const slow = { ...second, returnMs: second.callMs + 50 };
     assert.deepEqual(checkQueues([added("q/1", 1), added("q/2", 3), slow], 0), []);
   });
+
+  test("lets a job wait as a suspect only if it was first skipped after a lost answer", () => {
+    const jobs = ["q/1", "q/2", "q/3"].map((job, at) => added(job, 1 + 2 * at));
+    const lost = { ...taken(null, 0, 8), isSure: false };
+    const late = taken("q/3", 6, 60_000);
+    assert.deepEqual(checkQueues([...jobs, lost, taken("q/2", 5, 10), late], 0), []);
+    assert.equal(checkQueues([...jobs, lost, taken("q/2", 5, 50_000), late], 0).length, 2);
+  });
 });

@@ -127,6 +127,24 @@ function doubtMs(
   return isReset || returnMs - callMs >= lostContactMs ? passedOverMs : -Infinity;
 }
 
+/**
+ * Returns whether an attempt without an answer may have claimed a job when it was first passed
+ * over. That claim has expired, so the job is a suspect, and may wait for other suspects.
+ */
+function mayBeSuspect(added: EventOf<"added">, takes: readonly JobTake[]): boolean {
+  const own = takes.filter(({ queue }) => added.job.startsWith(queue));
+  const [passing] = own
+    .filter(({ job, call }) => job !== null && job > added.job && call > (added.return ?? 0))
+    .sort((a, b) => a.call - b.call);
+  return own.some(
+    (each) =>
+      passing !== undefined &&
+      !each.isSure &&
+      each.callMs < passing.returnMs &&
+      each.returnMs + doubtMs(each, []) > passing.callMs,
+  );
+}
+
 /** Returns a sentence for each job that a client got although an earlier job was free. */
 function skippedJobs(
   takes: readonly JobTake[],
@@ -151,7 +169,8 @@ function skippedJobs(
         each.job < job &&
         each.return !== null &&
         each.return < take.call &&
-        !takes.some((other) => other.job === each.job && other.call < take.return),
+        !takes.some((other) => other.job === each.job && other.call < take.return) &&
+        !mayBeSuspect(each, takes),
     );
     if (first !== undefined) {
       wrong.push(`${job} was taken although ${first.job} was free`);
