@@ -117,7 +117,7 @@ export class Majorities {
     // The map may name planned voters that cannot vote yet, so prefer the actual group.
     const group = this.#options.groupOf(shard);
     return group === null
-      ? this.#missingOf(this.#voters.get(shard) ?? none, empty)
+      ? this.#missingOf(this.votersOf(shard), empty)
       : [group.voters, group.votersOutgoing]
           .map((voters) => this.#missingOf(voters, empty))
           .reduce((found, next) => (found.length > 0 ? found : next));
@@ -130,13 +130,13 @@ export class Majorities {
 
   /** Returns the voters of a shard that wait with old copies of their data directories. */
   oldCopies(shard: ShardId): readonly NodeId[] {
-    return (this.#voters.get(shard) ?? none).filter(this.isOldCopy).sort();
+    return this.votersOf(shard).filter(this.isOldCopy).sort();
   }
 
   /** Whether so many voters run without their data that the return of others cannot help. */
   isGone(shard: ShardId): boolean {
     const { length } = this.emptyVoters(shard);
-    return length > 0 && length * 2 >= (this.#voters.get(shard) ?? none).length;
+    return length > 0 && length * 2 >= this.votersOf(shard).length;
   }
 
   /** Returns the missing voters if the others are too few for a majority, or else none. */
@@ -152,7 +152,7 @@ export class Majorities {
 
   /** Whether the disks of the shard's voters are so full that no majority could store more data. */
   isDiskLow(shard: ShardId): boolean {
-    return this.#options.isDiskLow(this.#voters.get(shard) ?? none);
+    return this.#options.isDiskLow(this.votersOf(shard));
   }
 
   /**
@@ -172,7 +172,7 @@ export class Majorities {
   /** Whether a majority can be reached now. Without one, the shard soon counts as lost. */
   isInContact(shard: ShardId): boolean {
     const { nodeId, isReachable } = this.#options;
-    const voters = this.#voters.get(shard) ?? none;
+    const voters = this.votersOf(shard);
     const absent = voters.filter((voter) => voter !== nodeId && !isReachable(voter));
     return voters.length === 0 || absent.length * 2 < voters.length;
   }

@@ -1,7 +1,7 @@
 import type { MultiRaft } from "../../cluster/multiraft/multi-raft.ts";
 import type { Status } from "../../cluster/raft/status.ts";
 import { isInUse } from "../../cluster/sharding/shard-changes.ts";
-import type { NodeId } from "../../cluster/types.ts";
+import type { NodeId, ShardId } from "../../cluster/types.ts";
 import { isRestoring } from "../../storage/commands/restore-commands.ts";
 import type { DatabaseLogStore } from "../../storage/log/database-log-store.ts";
 import { KvStateMachine } from "../../storage/machine/kv-state-machine.ts";
@@ -300,24 +300,26 @@ function declareShards(declare: MetricDeclarations<ScrapeState>) {
 }
 
 function declareOutages(declare: MetricDeclarations<ScrapeState>) {
+  const perShardWhile = (
+    name: string,
+    help: string,
+    holds: (majorities: Majorities, shard: ShardId) => boolean,
+  ) =>
+    declare.computed(name, help, ["shard"], ({ map, parts }) =>
+      (map?.shards ?? [])
+        .filter((shard) => isInUse(shard) && holds(parts.majorities, shard.id))
+        .map(({ id }) => [id, 1]),
+    );
   return {
-    shardHalted: declare.computed(
+    shardHalted: perShardWhile(
       "shard_halted",
       "1 for each shard in use that refuses requests, because its replicas have halted. Other shards have no series.",
-      ["shard"],
-      ({ map, parts }) =>
-        (map?.shards ?? [])
-          .filter((shard) => isInUse(shard) && parts.majorities.haltOf(shard.id) !== null)
-          .map(({ id }) => [id, 1]),
+      (majorities, shard) => majorities.haltOf(shard) !== null,
     ),
-    shardStalled: declare.computed(
+    shardStalled: perShardWhile(
       "shard_stalled",
       "1 for each shard in use that refuses writes, because too many of its disks hang. Other shards have no series.",
-      ["shard"],
-      ({ map, parts }) =>
-        (map?.shards ?? [])
-          .filter((shard) => isInUse(shard) && parts.majorities.hangingDisks(shard.id).length > 0)
-          .map(({ id }) => [id, 1]),
+      (majorities, shard) => majorities.hangingDisks(shard).length > 0,
     ),
     slowestFailoverSeconds: declare.plainComputed(
       "slowest_failover_seconds",

@@ -89,6 +89,22 @@ function newCaller(...parts: ConstructorParameters<typeof Caller>): Caller {
   }
 }
 
+/** Failures that follow each other within `failureGapMs`. */
+class FailureStreak {
+  firstMs = 0;
+  #lastMs = -Infinity;
+
+  /** Records a failure, and returns the time since the first one of its streak. */
+  add(): number {
+    const nowMs = now();
+    if (nowMs - this.#lastMs > failureGapMs) {
+      this.firstMs = nowMs;
+    }
+    this.#lastMs = nowMs;
+    return nowMs - this.firstMs;
+  }
+}
+
 /**
  * Returns a function for `Caller.givesUp`. Unless it was given a timeout, a command waits for
  * missing voters or a halted shard only as long as it has run before. So a new one ends soon, and a
@@ -96,25 +112,22 @@ function newCaller(...parts: ConstructorParameters<typeof Caller>): Caller {
  */
 function outageLimit(): Caller["givesUp"] {
   const connectedMs = now();
-  let [firstMs, lastMs] = [0, -Infinity];
+  const streak = new FailureStreak();
   return (failure) => {
     if (!isOfOutage(failure)) {
       return false;
     }
-    firstMs = now() - lastMs > failureGapMs ? now() : firstMs;
-    lastMs = now();
-    return lastMs - firstMs >= Math.max(outageMsMin, firstMs - connectedMs);
+    const lastedMs = streak.add();
+    return lastedMs >= Math.max(outageMsMin, streak.firstMs - connectedMs);
   };
 }
 
 /** Returns a function that tells a waiting person of each kind of failure that lasts, once. */
 function retryNotes(): (failure: FailureDetails) => void {
   const told = new Set<string>();
-  let [firstMs, lastMs] = [0, -Infinity];
+  const streak = new FailureStreak();
   return ({ code, message }) => {
-    firstMs = now() - lastMs > failureGapMs ? now() : firstMs;
-    lastMs = now();
-    if (lastMs - firstMs >= quietMs && !told.has(code)) {
+    if (streak.add() >= quietMs && !told.has(code)) {
       told.add(code);
       note(`flotilla: still trying: ${message}`);
     }
