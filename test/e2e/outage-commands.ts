@@ -2,8 +2,8 @@
 import type { Need } from "./outage-table.ts";
 
 /**
- * What a command needs; see `Need`. A command that `reports` prints what it finds, with any exit
- * code. One that `lasts` is meant to outlive an outage, and only prints its cause.
+ * The shards that a command needs; see `Need`. A command that `reports` prints its findings, with
+ * any exit code. One that `lasts` is meant to outlive an outage, and only prints its cause.
  */
 export type CommandNeed = Exclude<Need, "own" | "namespace"> | "reports" | "lasts";
 

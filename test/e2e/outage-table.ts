@@ -22,7 +22,7 @@ export interface Names {
 }
 
 /**
- * What a request needs. It must be refused if that is lost, and must work otherwise.
+ * The shards that a request needs. It must be refused if they are lost, and must work otherwise.
  *
  * - `own`: the shard of `Names.own`. The case runs for a lost shard, and for one that works.
  * - `all`: all data shards. `majorities`: the same, but a halted shard will do.

@@ -15,7 +15,8 @@ const seconds = Number(process.env["SLOW_SECONDS"] ?? 25);
 
 /** Sends one request after another to a node. Returns their durations, and the failures. */
 async function keepAsking(send: () => Promise<Answer>) {
-  const [timesMs, failures] = [new Array<number>(), new Array<string>()];
+  const timesMs: number[] = [];
+  const failures: string[] = [];
   for (const endMs = performance.now() + 1000 * seconds; performance.now() < endMs;) {
     const startMs = performance.now();
     const { status, text } = await send();
@@ -28,7 +29,8 @@ async function keepAsking(send: () => Promise<Answer>) {
 
 function describe(results: readonly { timesMs: number[] }[]): string {
   const sorted = results.flatMap(({ timesMs }) => timesMs).sort((a, b) => a - b);
-  const [median = 0, longest = 0] = [sorted[sorted.length >> 1], sorted.at(-1)];
+  const median = sorted[sorted.length >> 1] ?? 0;
+  const longest = sorted.at(-1) ?? 0;
   return `${sorted.length}, median ${Math.round(median)} ms, longest ${Math.round(longest)} ms`;
 }
 
@@ -36,6 +38,7 @@ async function check(context: TestContext, syncMs: number, isEverywhere: boolean
   const directory = await temporaryDirectory(context);
   const library = buildDiskShim(context, directory);
   if (library === null) {
+    // Only a preloaded library can delay syncs. `.ci/run` installs gcc, and fails on a skip.
     return context.skip("needs a C compiler");
   }
   const { urls, lines } = await startCluster(context, {

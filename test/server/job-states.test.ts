@@ -82,7 +82,8 @@ describe("Retries, delays and dead letters over HTTP", () => {
       const token = Revision(Number((await take())["token"]));
       return { type: "fail", key: Buffer.from(`{q}/${name}`), token, error: "no" } as const;
     };
-    const [first, second] = [await failureOf("1"), await failureOf("2")];
+    const first = await failureOf("1");
+    const second = await failureOf("2");
     for (const _ of [1, 2]) {
       await queues.fail(first, server.call(), { key: "a", fingerprint: "f", client: "c" });
     }

@@ -27,7 +27,8 @@ function write(cluster: ScriptedCluster, name: string, withinMs: number): Promis
 }
 
 function read(cluster: ScriptedCluster, name: string): Promise<unknown> {
-  const [query, consistency] = [{ type: "get", key }, { type: "linearizable" }] as const;
+  const query = { type: "get", key } as const;
+  const consistency = { type: "linearizable" } as const;
   const context = cluster.context(name);
   return cluster.run(name, ({ router }) => router.query(key, query, consistency, context), 50);
 }

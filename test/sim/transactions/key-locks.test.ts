@@ -92,7 +92,8 @@ test("a partial list leaves out only the keys of undecided transactions", async 
 test("a halted home is named for its locked keys, and a partial list skips only these", async (context) => {
   const scene = await Scene.start();
   const { cluster } = scene;
-  const [home, other] = [1, 2];
+  const home = 1;
+  const other = 2;
   const keyOf = (letter: string) => scene.keyIn(other, letter);
   await scene.end(Promise.all([..."abc"].map((it) => scene.send("n1", append(keyOf(it), "1")))));
   plantException(context, cluster).hits = (_, shard) => shard === home;

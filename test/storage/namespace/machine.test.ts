@@ -200,7 +200,8 @@ describe("The state machine of a namespace", () => {
     }
     await harness.restart();
     const { database } = harness;
-    const [loaded, getSync] = [new Set<string>(), database.getSync.bind(database)];
+    const loaded = new Set<string>();
+    const getSync = database.getSync.bind(database);
     const load = async (keys: readonly Uint8Array[]) => keys.every((key) => loaded.add(key.join()));
     Object.assign(database, { readAhead: { isCold: true, load } });
     const frozen = harness.machine.freeze();
