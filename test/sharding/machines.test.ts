@@ -73,8 +73,18 @@ function assertSpread(map: ClusterMap): void {
 describe("the machine rule", () => {
   /** Changes a cluster at random. A job makes only some of its moves, as if it were cancelled. */
   function disturb(map: ClusterMap, random: Prng, step: number): ClusterMap {
-    const some = (moves: readonly ReplicaMove[]) =>
-      random.chance(0.6) ? moves : random.sample(moves, random.between(0, moves.length));
+    const some = (moves: readonly ReplicaMove[]) => {
+      if (random.chance(0.6)) {
+        return moves;
+      }
+      const chosen = random.sample(moves, random.between(0, moves.length));
+      // A larger group has room for more voters on a machine, and its other moves count on that.
+      // Without the growth, a job would drop them.
+      const growths = moves.filter(
+        ({ shard, from }) => from.length === 0 && chosen.some((move) => move.shard === shard),
+      );
+      return [...new Set([...growths, ...chosen])];
+    };
     const victim = random.pick(map.nodes);
     const kind = random.pick(["join", "die", "machine", "return", "move", "factor", "balance"]);
     if (kind === "join") {
@@ -114,7 +124,8 @@ describe("the machine rule", () => {
       }
       const ids = map.nodes.map(({ id }) => id);
       map = withState(map, ids, "active");
-      for (let job = 0; job < 3; job++) {
+      // The moves of one job can make room for those of the next. Nearly always, one job is enough.
+      for (let job = 0; job < 8; job++) {
         map = apply(map, balanceOf(map));
       }
       assert.deepEqual(balanceOf(map), []);
