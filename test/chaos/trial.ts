@@ -184,7 +184,7 @@ export class TrialCluster implements Trial {
   }
 
   /** Starts each given node that is not running. Resolves when all given nodes are ready. */
-  async restart(ids: readonly string[]): Promise<void> {
+  async restart(ids: readonly string[], readyMs: number = limits.jobMs): Promise<void> {
     for (const id of ids) {
       await this.network?.up(id);
       if (this.#local.nodes.some((node) => node.id === id && node.pid === null)) {
@@ -192,7 +192,7 @@ export class TrialCluster implements Trial {
       }
     }
     try {
-      await this.#local.ready(limits.jobMs, [...ids]);
+      await this.#local.ready(readyMs, [...ids]);
     } catch (error) {
       // A node can still end of a write that has failed just before its disk got space again.
       const late = ids.filter((id) => !this.cluster.isRunning(id) && this.#isDiskToBlame(id));
@@ -200,7 +200,7 @@ export class TrialCluster implements Trial {
         throw error;
       }
       late.forEach((id) => this.mayEnd.delete(id));
-      await this.restart(ids);
+      await this.restart(ids, readyMs);
     }
   }
 

@@ -133,7 +133,8 @@ export async function restoreAll(stage: Stage, latest: Contents): Promise<void> 
 async function join(stage: Stage, id: string): Promise<void> {
   await stage.alone(async () => {
     stage.note(`${id} joins`);
-    await stage.trial.restart([id]);
+    await stage.trial.restart([id], stage.jobMs);
+    stage.note(`${id} is ready`);
     stage.urls.push(stage.urlOf(id));
   });
 }

@@ -70,6 +70,8 @@ export class Stage {
   readonly stored: StoredKeys;
   readonly outdated: Set<string>;
   readonly holding: Set<string>;
+  /** Time limit of a job, a command or a new reader, which may have to copy all stored keys. */
+  readonly jobMs: number;
   /** How often each operation and each fault has happened. */
   readonly counts = new Map<string, number>();
   /** The token of the user with a limit. Null until the feature level allows limits and retries. */
@@ -77,8 +79,6 @@ export class Stage {
   readonly #probes: Processes["probes"];
   readonly #faults: Readonly<Record<"ending" | "other", Generator<FaultKind, never>>>;
   readonly #faultRandom: Prng;
-  /** Time limit of a job or a command, which may have to copy all stored keys. */
-  readonly #jobMs: number;
   readonly #exit = new AbortController();
   #startMs = performance.now();
   /** Time before which no fault ends a process. Starts are costly, so they get little time. */
@@ -99,7 +99,7 @@ export class Stage {
     this.urls = [...trial.urls];
     const { storedKeys, seed } = options;
     this.stored = new StoredKeys(storedKeys, () => this.urls, new Prng(seed ^ 0x570));
-    this.#jobMs = limits.jobMs + jobMsPerKey * storedKeys;
+    this.jobMs = limits.jobMs + jobMsPerKey * storedKeys;
     this.client = new Flotilla({
       endpoints: trial.urls,
       token: adminToken,
@@ -200,7 +200,7 @@ export class Stage {
   /** Repeats `ask` until it neither fails nor resolves to null or false. */
   until<T>(what: string, ask: () => Promise<T | null | false>): Promise<T> {
     let isFirst = true;
-    return eventually(what, this.#jobMs, async () => {
+    return eventually(what, this.jobMs, async () => {
       await delay(isFirst ? 0 : 400);
       isFirst = false;
       const answer = await ask();
@@ -246,7 +246,7 @@ export class Stage {
     await this.until("the success of a command", async () => {
       const args = argsOf();
       const all = [launcher, ...args, "--endpoints", this.trial.urls.join(), "--token", adminToken];
-      const options = { signal: this.#exit.signal, timeout: this.#jobMs };
+      const options = { signal: this.#exit.signal, timeout: this.jobMs };
       try {
         return await promisify(execFile)(process.execPath, all, options);
       } catch (error) {
