@@ -45,6 +45,8 @@ export interface TrialOptions extends Pick<
   readonly diskMiB?: number;
 }
 
+const jobMsPerKey = 1;
+
 /**
  * A cluster of real processes, with the proxies and small disks that the plan needs. All its files
  * are in one directory.
@@ -59,6 +61,8 @@ export class TrialCluster implements Trial {
   readonly mayEnd = new Set<string>();
   /** The nodes that found the cluster. */
   readonly ids: readonly string[];
+  /** Time limit of a job, a command or a start. Each may have to copy all stored keys. */
+  readonly jobMs: number;
   readonly #logs = new Map<string, WriteStream>();
   readonly #lastErrors = new Map<string, string>();
   readonly #onSurprise: (what: string) => void;
@@ -83,6 +87,7 @@ export class TrialCluster implements Trial {
     const { shards, replicationFactor, retainedEntries, snapshotChunkBytes } = plan;
     const nodes = plan.nodes + spares;
     this.#onSurprise = onSurprise;
+    this.jobMs = limits.jobMs + jobMsPerKey * plan.storedKeys;
     const publicPort = (id: string): number => firstPort + 2 * nodes + Number(id.slice(1)) - 1;
     const proxyOf = (id: string): string => `127.0.0.1:${publicPort(id)}`;
     const dataDirectory = join(directory, "data");
@@ -184,7 +189,7 @@ export class TrialCluster implements Trial {
   }
 
   /** Starts each given node that is not running. Resolves when all given nodes are ready. */
-  async restart(ids: readonly string[], readyMs: number = limits.jobMs): Promise<void> {
+  async restart(ids: readonly string[]): Promise<void> {
     for (const id of ids) {
       await this.network?.up(id);
       if (this.#local.nodes.some((node) => node.id === id && node.pid === null)) {
@@ -192,7 +197,7 @@ export class TrialCluster implements Trial {
       }
     }
     try {
-      await this.#local.ready(readyMs, [...ids]);
+      await this.#local.ready(this.jobMs, [...ids]);
     } catch (error) {
       // A node can still end of a write that has failed just before its disk got space again.
       const late = ids.filter((id) => !this.cluster.isRunning(id) && this.#isDiskToBlame(id));
@@ -200,7 +205,7 @@ export class TrialCluster implements Trial {
         throw error;
       }
       late.forEach((id) => this.mayEnd.delete(id));
-      await this.restart(ids, readyMs);
+      await this.restart(ids);
     }
   }
 

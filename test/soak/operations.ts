@@ -133,7 +133,7 @@ export async function restoreAll(stage: Stage, latest: Contents): Promise<void> 
 async function join(stage: Stage, id: string): Promise<void> {
   await stage.alone(async () => {
     stage.note(`${id} joins`);
-    await stage.trial.restart([id], stage.jobMs);
+    await stage.trial.restart([id]);
     stage.note(`${id} is ready`);
     stage.urls.push(stage.urlOf(id));
   });

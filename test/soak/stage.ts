@@ -26,7 +26,6 @@ export const spareVoter = "n4";
 export const spareReader = "n5";
 export const namespace = "soak";
 
-const jobMsPerKey = 1;
 /** Scheduled backups are a minute apart for each so many stored keys, or they would never pause. */
 const keysPerBackupMinute = 100_000;
 
@@ -70,8 +69,6 @@ export class Stage {
   readonly stored: StoredKeys;
   readonly outdated: Set<string>;
   readonly holding: Set<string>;
-  /** Time limit of a job, a command or a new reader, which may have to copy all stored keys. */
-  readonly jobMs: number;
   /** How often each operation and each fault has happened. */
   readonly counts = new Map<string, number>();
   /** The token of the user with a limit. Null until the feature level allows limits and retries. */
@@ -99,7 +96,6 @@ export class Stage {
     this.urls = [...trial.urls];
     const { storedKeys, seed } = options;
     this.stored = new StoredKeys(storedKeys, () => this.urls, new Prng(seed ^ 0x570));
-    this.jobMs = limits.jobMs + jobMsPerKey * storedKeys;
     this.client = new Flotilla({
       endpoints: trial.urls,
       token: adminToken,
@@ -200,7 +196,7 @@ export class Stage {
   /** Repeats `ask` until it neither fails nor resolves to null or false. */
   until<T>(what: string, ask: () => Promise<T | null | false>): Promise<T> {
     let isFirst = true;
-    return eventually(what, this.jobMs, async () => {
+    return eventually(what, this.trial.jobMs, async () => {
       await delay(isFirst ? 0 : 400);
       isFirst = false;
       const answer = await ask();
@@ -246,7 +242,7 @@ export class Stage {
     await this.until("the success of a command", async () => {
       const args = argsOf();
       const all = [launcher, ...args, "--endpoints", this.trial.urls.join(), "--token", adminToken];
-      const options = { signal: this.#exit.signal, timeout: this.jobMs };
+      const options = { signal: this.#exit.signal, timeout: this.trial.jobMs };
       try {
         return await promisify(execFile)(process.execPath, all, options);
       } catch (error) {
