@@ -25,7 +25,10 @@ export async function installDependencies({ source }: Release): Promise<void> {
   await run(source, "npm", "ci", "--include=dev", "--include=optional", "--ignore-scripts");
 }
 
-/** Writes the locked dependencies of the server, and the libraries whose files it contains. */
+/**
+ * Writes the locked dependencies of the server, the libraries whose files it contains, and the
+ * Node.js that clones and the Debian package run.
+ */
 export async function writeDependencyList({ source, out, version }: Release): Promise<void> {
   const options = ["--sbom-format=cyclonedx", "--sbom-type=application", "--package-lock-only"];
   const all = JSON.parse(await run(source, "npm", "sbom", ...options, "--include=dev")) as Bill;
@@ -41,7 +44,8 @@ function shippedPart(all: Bill): Bill {
   const components = all.components.flatMap((component) => {
     const { name, properties = [] } = component;
     const others = properties.filter((each) => each.name !== "cdx:npm:package:development");
-    const isShipped = others.length === properties.length || Object.hasOwn(browserLibraries, name);
+    const isCopied = name === "node" || Object.hasOwn(browserLibraries, name);
+    const isShipped = isCopied || others.length === properties.length;
     return isShipped ? [{ ...component, properties: others }] : [];
   });
   const refs = new Set([all.metadata.component, ...components].map((each) => each["bom-ref"]));

@@ -31,7 +31,7 @@ export async function tlsCredentials(
   { isRequired = true, cluster = "test" } = {},
 ): Promise<PeerCredentials> {
   const nodes = ids.map((id) => ({ cluster, id }));
-  const issued = await authority.issue({ names: [], nodes, days: 1 });
+  const issued = await authority.issue({ names: ["localhost"], nodes, days: 1 });
   const current = parseCertificate({ ...issued, authorities: authority.certificate });
   return peerCredentials(null, { certificate: { current, onChange: () => {} }, isRequired });
 }
