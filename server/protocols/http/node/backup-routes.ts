@@ -97,14 +97,22 @@ async function send(
   }
 }
 
-/** Resolves when the connection has taken the block, or when `signal` is aborted. */
+/**
+ * Resolves when the connection has taken the block, or when `signal` is aborted. Rejects if the
+ * write fails, which can happen before the connection reports its end.
+ */
 function write(response: ServerResponse, block: Uint8Array, signal: AbortSignal): Promise<void> {
-  return new Promise((resolve) => {
-    const done = (): void => {
-      signal.removeEventListener("abort", done);
-      resolve();
+  return new Promise((resolve, reject) => {
+    const stop = (): void => resolve();
+    const done = (error?: Error | null): void => {
+      signal.removeEventListener("abort", stop);
+      if (error) {
+        reject(clientLeft());
+      } else {
+        resolve();
+      }
     };
-    signal.addEventListener("abort", done);
+    signal.addEventListener("abort", stop, { once: true });
     response.write(block, done);
   });
 }
