@@ -10,11 +10,11 @@ export interface Release {
   readonly featureLevel: number;
 }
 
-/** The previous release, 0.7.0. */
-export const previousRelease: Release = { commit: "23d10c67", featureLevel: 8 };
+/** The previous release, 0.8.0. */
+export const previousRelease: Release = { commit: "074baaaf", featureLevel: 8 };
 
 /** The name of the previous release's files in test/releases/recorded. */
-export const previousRecording = "0.7.0";
+export const previousRecording = "0.8.0";
 
 /** Release 0.6.0, which does not record the rules by which a part of a transaction was prepared. */
 export const releaseWithoutPreparedRules: Release = { commit: "b9f8ac64", featureLevel: 7 };

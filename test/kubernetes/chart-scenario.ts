@@ -10,7 +10,7 @@ import type { Release } from "./release.ts";
 import { Scene } from "./scene.ts";
 import { lostOf } from "./writer.ts";
 
-const firstStep = "the chart and the image of 0.7.0 are upgraded, and rolled back";
+const firstStep = "the chart and the image of 0.8.0 are upgraded, and rolled back";
 const audience = "flotilla-test";
 const target = "s3://backups/scheduled";
 

@@ -6,12 +6,12 @@ import { runWell } from "../support/run.ts";
 import { root } from "../tiers.ts";
 import { limits } from "../support/limits.ts";
 
-/** The commit of release 0.7.0. */
-export const previousCommit = "23d10c67";
+/** The commit of release 0.8.0. */
+export const previousCommit = "074baaaf";
 
 /** The tags of the images in the repository `flotilla`. No image has the tag `missing`. */
 export const tags = {
-  previous: "kubernetes-0.7.0",
+  previous: "kubernetes-0.8.0",
   current: "kubernetes-current",
   pause: "kubernetes-pause",
   missing: "kubernetes-missing",

@@ -13,7 +13,7 @@ import type { Release } from "./release.ts";
 import { Scene } from "./scene.ts";
 
 const manifest = "deploy/kubernetes/flotilla.yml";
-const firstStep = "kubectl apply upgrades the manifests and the image of 0.7.0";
+const firstStep = "kubectl apply upgrades the manifests and the image of 0.8.0";
 
 /** The life of an installation from the plain manifests, until Helm takes it over. */
 export async function manifestsScenario(

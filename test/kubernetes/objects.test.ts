@@ -53,7 +53,8 @@ test("a real kube-apiserver", { skip }, async (t) => {
     "0.4.0": "4b5ac6a5",
     "0.5.0": "56d4cbed",
     "0.6.0": "b9f8ac64",
-    "0.7.0": previousCommit,
+    "0.7.0": "23d10c67",
+    "0.8.0": previousCommit,
   })) {
     await t.test(`changes the objects of ${version} in place, with kubectl and Helm`, async () => {
       const release = await releaseIn(`at-${commit}`);

@@ -64,8 +64,8 @@ async function checkProbes(url: string, probes: readonly RecordedProbe[]): Promi
   }
 }
 
-for (const file of readdirSync(recorded).filter((name) => name.endsWith(".surface.txt"))) {
-  const release = file.replace(".surface.txt", "");
+for (const file of readdirSync(recorded).filter((name) => name.endsWith(".directory.json"))) {
+  const release = file.replace(".directory.json", "");
   test(
     `a node finds everything in a data directory of ${release}`,
     { timeout: limits.jobMs },

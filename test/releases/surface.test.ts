@@ -1,52 +1,44 @@
 import assert from "node:assert/strict";
-import { readdir, readFile } from "node:fs/promises";
+import { readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { test } from "node:test";
+import { previousRecording } from "../e2e/previous-release.ts";
 import { limits } from "../support/limits.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import { Checkout, whyNoPython } from "./checkout.ts";
-import { breaks, formatSurface, parseSurface } from "./surface.ts";
+import { knownBreaks } from "./known-breaks.ts";
+import { breaks, formatSurface, parseSurface, type Surface } from "./surface.ts";
 
 const recorded = join(import.meta.dirname, "recorded");
 const checkout = new Checkout(join(import.meta.dirname, "../.."));
 
-/** Differences between 200dab47 and 5aaf3e4c that remain. This list must not grow. */
-const accepted = [
-  // Counters are text; see docs/upgrade.md.
-  /\.(version|epoch|term|commit_index|applied_index) was integer( \| absent)?, is string( \| absent)?$/,
-  // These parameters were always required, but the document did not say so.
-  /^(HEAD|PUT|POST|DELETE|GET) \/v1\/(kv|locks|cluster\/ring)(\/\{\})? request: \?(key64|op|owner) was string \| absent, is string$/,
-  // Only the answer to the later `op=acknowledge` has no revision.
-  /^POST \/v1\/kv\S* answer 200: body.revision was string, is string \| absent$/,
-  // The document describes these uses in words. deprecated.test.ts shows that they work.
-  /^DELETE \/v1\/kv (request: (if-match|if-none-match|idempotency-key|x-request-id)|answer 200: body.(deleted|revision|previous)) is gone$/,
-  /^GET \/v1\/kv (request: \?(redirect|wait)|answer 200: line) is gone$/,
-  /^GET \/v1\/locks answer 200: body.(key|key64|holder|waiters) is gone$/,
-];
+/** Returns the differences to the previous release that the changelog does not explain. */
+async function unexplained(kind: "surface" | "python", current: Surface): Promise<string[]> {
+  const text = await readFile(join(recorded, `${previousRecording}.${kind}.txt`), "utf8");
+  const found = breaks(parseSurface(text), current);
+  const known = knownBreaks.filter((each) => (each.kind ?? "surface") === kind);
+  const stale = known.filter(({ difference }) => !found.some((line) => difference.test(line)));
+  assert.deepEqual(stale, [], "known breaks that are none");
+  return found.filter((line) => !known.some(({ difference }) => difference.test(line)));
+}
 
-test("the surface of every release is still there", { timeout: limits.jobMs }, async (context) => {
-  const current = await checkout.run(await temporaryDirectory(context), (url) =>
-    checkout.surface(url),
-  );
-  const files = (await readdir(recorded)).filter((name) => name.endsWith(".surface.txt"));
-  assert.ok(files.length >= 2);
-  for (const file of files) {
-    const released = parseSurface(await readFile(join(recorded, file), "utf8"));
-    const isAccepted = (line: string): boolean =>
-      file.startsWith("200dab47") && accepted.some((each) => each.test(line));
-    const found = breaks(released, current).filter((line) => !isAccepted(line));
-    assert.deepEqual(found, [], `changes since ${file}:\n${found.join("\n")}`);
-  }
+test("the surface of the previous release is still there", { timeout: limits.jobMs }, async (t) => {
+  const current = await checkout.run(await temporaryDirectory(t), (url) => checkout.surface(url));
+  assert.deepEqual(await unexplained("surface", current), []);
 });
 
-test("the surface of every client for Python is still there", { skip: whyNoPython() }, async () => {
-  const current = await checkout.pythonSurface();
-  const files = (await readdir(recorded)).filter((name) => name.endsWith(".python.txt"));
-  assert.ok(files.length > 0);
-  for (const file of files) {
-    const found = breaks(parseSurface(await readFile(join(recorded, file), "utf8")), current);
-    assert.deepEqual(found, [], `changes since ${file}:\n${found.join("\n")}`);
-  }
+test("the surface of its client for Python is still there", { skip: whyNoPython() }, async () => {
+  assert.deepEqual(await unexplained("python", await checkout.pythonSurface()), []);
+});
+
+test("the changelog names each known break", async () => {
+  const changelog = await readFile(join(import.meta.dirname, "../../CHANGELOG.md"), "utf8");
+  const rows = changelog.split(/^#+ /m).find((part) => part.startsWith("What to change")) ?? "";
+  assert.match(rows, /symptom/);
+  assert.deepEqual(
+    knownBreaks.filter(({ changelog: words }) => !rows.includes(words)),
+    [],
+  );
 });
 
 test("removals and changes of types are breaks, additions are not", () => {
