@@ -25,7 +25,7 @@ const continuousSchema = Type.Object(
       Type.Nullable(Type.Integer(), "The branch of its history that the cluster writes."),
     ),
     promoted_standby_id: Type.Later(
-      Type.Nullable(Type.String("A standby that was promoted while this cluster ran.")),
+      Type.Nullable(Type.String("A standby whose promotion has not closed this cluster.")),
     ),
   },
   "Continuous backup. Absent if it is off.",

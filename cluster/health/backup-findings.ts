@@ -80,7 +80,7 @@ export const backupRules = {
           ? [
               `The cluster ${switchover.standby_id} has taken over. This one serves only stale reads.`,
               switchover.after_promotion === true
-                ? "Send all clients there. This cluster was away, so `flotilla export` may find writes that the other lacks. If that was a drill, or the other is stopped for good, run `flotilla switchover --overrule`."
+                ? "Send all clients there. `flotilla export` may find writes here that the other lacks. To keep this cluster instead, stop the other for good, and run `flotilla switchover --overrule`."
                 : "Send all clients there. To make this cluster its standby, run `flotilla restore TARGET --follow`.",
             ]
           : [
@@ -91,13 +91,13 @@ export const backupRules = {
   },
   standby_promoted: {
     level: "problem",
-    meaning: "A standby was promoted while this cluster ran, so both may take writes",
+    meaning: "A promotion has not closed this cluster, so it and its standby may take writes",
     alert: "FlotillaStandbyPromoted",
     find: ({ backups }) => {
       const id = backups?.continuous?.promotedStandbyId ?? null;
       return when(id !== null, [
-        `The standby ${id} was promoted while this cluster ran, so both may take writes.`,
-        "If that was a drill, run `flotilla switchover --overrule`. Otherwise stop one of the two clusters.",
+        `The standby ${id} was promoted, but its record has not closed this cluster, so both may take writes.`,
+        "Stop one of the two clusters. If you keep this one, run `flotilla switchover --overrule`.",
       ]);
     },
   },

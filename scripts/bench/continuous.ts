@@ -84,7 +84,7 @@ async function measureStandby(
   const writes = (1000 * written) / (Date.now() - startMs);
   clearInterval(sampler);
   replicator.kill();
-  const { tookMs } = await run(standby, "promote");
+  const { tookMs } = await run(standby, "promote", "--close-source");
   console.log(
     `standby at ${rate(writes)} writes: lag up to ${ms(lagMs)}, promoted in ${ms(tookMs)}`,
   );

@@ -210,7 +210,7 @@ export function declareBackupHistory(
     ),
     standbyPromoted: declare.plainComputed(
       "standby_promoted",
-      "1 if a standby was promoted while this cluster ran, until an operator overrules that, otherwise 0.",
+      "1 if the promotion of a standby has not closed this cluster, until an operator overrules that, otherwise 0.",
       ({ backups }) => Boolean(backups.continuous?.promotedStandbyId),
     ),
     standbyLagSeconds: declare.plainGauge(

@@ -3,11 +3,12 @@ import * as field from "../codec/fields.ts";
 /**
  * The decisions about the record of a promotion.
  *
- * - `away`: the cluster closes.
- * - `present`: it ran, so it only shows a finding.
+ * - `replaced`: the cluster closes.
+ * - `reported`: it only shows a finding. The record lacks its key, or an earlier release has taken
+ *   the promotion for a drill.
  * - `settled`: an operator has overruled the promotion, or it was that of a switchover.
  */
-export const promotionVerdicts = ["away", "present", "settled"] as const;
+export const promotionVerdicts = ["replaced", "reported", "settled"] as const;
 
 /** A promotion of a standby that the cluster has found in its target. */
 export interface KnownPromotion {
@@ -16,12 +17,12 @@ export interface KnownPromotion {
   /** The revision of this cluster with which the standby has opened. */
   readonly revision: number;
   readonly verdict: (typeof promotionVerdicts)[number];
-  /** The number of the closure at the decision. Any later closure ends the verdict `away`. */
+  /** The number of the closure at the decision. Any later closure ends the verdict `replaced`. */
   readonly closing: number;
 }
 
-/** A time in which the cluster did not run, or did not reach its target. */
-export interface Absence {
+/** A time in which the cluster was away. Only releases up to 0.8.0 note and read these. */
+interface Absence {
   /** The last segment before it. */
   readonly chain: number;
   readonly number: number;

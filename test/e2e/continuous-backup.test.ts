@@ -396,7 +396,7 @@ test(
     const [source, standby] = await Promise.all([startSource(context), startNode(context, 1)]);
     const follower = startFollower(context, source, standby.endpoints);
     await follower.catchesUp();
-    await source.flotilla(0, standby.endpoints, "promote");
+    await source.flotilla(0, standby.endpoints, "promote", "--close-source");
     await standby.client.delete("mark");
     const first = await follower.ended;
     await standby.cluster.kill("n1");

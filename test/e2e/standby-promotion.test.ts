@@ -11,7 +11,7 @@ import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
 import { root } from "../tiers.ts";
 
-test("a source stays open in a drill, closes after a failover, and becomes the standby", async (context) => {
+test("a promotion closes its source, running or not, and that becomes the standby", async (context) => {
   const folder = await mkdtemp(join(tmpdir(), "flotilla-promotion-"));
   const target = join(folder, "backups");
   const keyFile = join(folder, "key");
@@ -36,7 +36,7 @@ test("a source stays open in a drill, closes after a failover, and becomes the s
     const id: string = (await get("/v1/cluster")).cluster_id;
     return { cluster, url, get, put, id };
   };
-  const [source, drill, next] = await Promise.all([start(), start(), start()]);
+  const [source, first, next] = await Promise.all([start(), start(), start()]);
   context.after(() => rm(folder, { recursive: true, force: true }));
   type Side = typeof source;
   const flotilla = async (expected: number, side: Side, ...words: string[]) => {
@@ -61,26 +61,14 @@ test("a source stays open in a drill, closes after a failover, and becomes the s
   };
   assert.ok(await source.put());
 
-  await follow(drill, source);
-  assert.match(await flotilla(0, drill, "promote", "--without-target"), /no record/);
-  await eventually("the finding", limits.jobMs, async () => {
-    const { continuous } = await source.get("/v1/backups");
-    return continuous.promoted_standby_id === drill.id || null;
-  });
-  await drill.cluster.kill("n1");
-  assert.ok(await source.put());
-  assert.match(JSON.stringify(await source.get("/v1/health")), /standby_promoted/);
-  assert.match(
-    await (await fetch(`${source.url}/metrics`)).text(),
-    /^flotilla_standby_promoted\S* 1$/m,
-  );
+  await follow(first, source);
+  assert.match(await flotilla(1, first, "promote", key), /still runs.*--drill.*--close-source/);
+  assert.deepEqual([await source.put(), await first.put()], [true, false]);
+  await flotilla(0, first, "promote", key, "--close-source");
+  await eventually("the closing", limits.jobMs, async () => !(await source.put()) || null);
+  await first.cluster.kill("n1");
   await flotilla(0, source, "switchover", "--overrule");
-  assert.equal((await source.get("/v1/backups")).continuous.promoted_standby_id, null);
-  // Requests within 250 ms share one verdict, and the command can be quicker than that.
-  await eventually("the end of the finding", limits.stepMs, async () => {
-    const health = JSON.stringify(await source.get("/v1/health"));
-    return !health.includes("standby_promoted") || null;
-  });
+  assert.ok(await source.put());
 
   await follow(next, source);
   await source.cluster.kill("n1");

@@ -388,7 +388,7 @@ test("`promote` finishes a switchover with all claims", async (context) => {
   }
   await close(source, standby);
   await flotilla(0, source, "backup", join(target, "manual"));
-  await flotilla(0, standby, "promote");
+  await flotilla(0, standby, "promote", "--close-source");
   await flotilla(0, source, "switchover", `--to=${standby.all}`);
   await assert.rejects(standby.client.take("jobs/", { wait: 0 }), { code: "queue_empty" });
   const job = jobs[0] ?? assert.fail();
@@ -396,16 +396,11 @@ test("`promote` finishes a switchover with all claims", async (context) => {
   assert.equal(await standby.client.get(job.name), null);
 });
 
-test("a switchover below feature level 7 warns that locks stay behind", async (context) => {
+test("a switchover below feature level 7 is refused, because locks would stay behind", async (context) => {
   const pair = await startPair(context, 1, "300ms", ["--feature-level=6"]);
   const [source, standby] = pair.sides;
-  await source.client.lock("held", { ttl: "1h" });
-  await pair.archived(source);
-  await pair.follow(standby);
-  for (const more of [["--dry-run"], []]) {
-    const said = await pair.flotilla(0, source, "switchover", `--to=${standby.all}`, ...more);
-    assert.match(said, /Warning: the standby is below feature level 7, so locks/);
-  }
+  const said = await pair.flotilla(1, source, "switchover", `--to=${standby.all}`);
+  assert.match(said, /needs feature level 7/);
 });
 
 test("a switchover can be repeated after it has turned access control on", async (context) => {
@@ -525,10 +520,7 @@ test("a standby follows an old snapshot of its source only with --discard", asyn
   const discard = /--discard (\S+\d)/.exec(follower.said)?.[1] ?? "";
   await (await follow(standby, `--discard=${discard}`)).says("the difference was applied");
   await archived(source);
-  assert.match(
-    await flotilla(0, standby, "promote"),
-    /Warning: the source has given a sign of life/,
-  );
+  await flotilla(0, standby, "promote", "--close-source");
   const keys = await Array.fromAsync(standby.client.list({ keysOnly: true }), ({ key }) => key);
   assert.deepEqual(keys, ["new", "old", "probe"]);
 });

@@ -42,7 +42,9 @@ export async function standbyScenario(t: TestContext, source: Release): Promise<
     await scene.writer.stop();
     await untilPoint(standby, Date.now());
     await source.helm("uninstall", source.name);
-    await standby.kubectl("exec", follower, "--", "flotilla", "promote", "--keep-tokens");
+    // The pods of the source may still be stopping.
+    const promote = ["flotilla", "promote", "--keep-tokens", "--close-source"];
+    await standby.kubectl("exec", follower, "--", ...promote);
     standby.token = source.token;
     const api = await standby.client(`${standby.name}-ca`);
     step.diagnostic(`${scene.writer.acknowledged.length} writes acknowledged`);

@@ -316,7 +316,7 @@ test("docs/linux.md works as typed, under systemd", { skip }, async (context) =>
     });
     const standby = "--endpoints own:8080 --context production";
     const variables = "export $(sudo grep -E '^(AWS|FLOTILLA_BACKUP)' /etc/flotilla/follower.conf)";
-    const promote = "flotilla promote --key-file certs/backup.key --keep-tokens";
+    const promote = "flotilla promote --key-file certs/backup.key --keep-tokens --close-source";
     await own.run(`${variables}; ${promote} --token @certs/administrator ${standby}`);
     await assertKept(standby);
     await until(own, "systemctl show -p ActiveState flotilla-follower", /=(inactive|failed)/);

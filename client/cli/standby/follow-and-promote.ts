@@ -16,6 +16,7 @@ import { type Input, UsageError } from "../base/input.ts";
 import { formatOf, note, timeText } from "../base/output.ts";
 import type { Connection } from "../connect/settings.ts";
 import { conclude, confirm } from "../restore/conclusion.ts";
+import { refuseIfAlive } from "./promotion-record.ts";
 import { Replicator, type ReplicatorOptions, Promoted, type Promotion } from "./replicator.ts";
 import { ReplicatorProcess, replicatorSignals } from "./replicator-process.ts";
 import { roles } from "./replicator-states.ts";
@@ -81,6 +82,7 @@ export async function promote(input: Input, { caller }: Connection): Promise<voi
     throw new UsageError("--without-target takes no target, and no --cluster");
   }
   input.refuse(input.has("withoutTarget") ? ["discard"] : [], "does not go with --without-target");
+  input.refuse(input.has("drill") ? ["closeSource"] : [], "does not go with --drill");
   const keys = input.has("withoutTarget") ? [] : await keysOf(input);
   const open = async ({ target }: Standby) =>
     sourceOf(input, isNamed ? await targetOf(input, "read") : await openTarget(target, note), keys);
@@ -91,18 +93,16 @@ export async function promote(input: Input, { caller }: Connection): Promise<voi
   };
   const isDrill = input.has("drill");
   const role = isDrill ? drillRunPrefix : roles.promotion;
-  const replicator = new Replicator(optionsOf(input, caller, keys, role));
+  const options = optionsOf(input, caller, keys, role);
+  const replicator = new Replicator(options);
   const promotion: Promotion<{ token?: string }> = {
     source: input.has("withoutTarget") ? null : open,
     allowsOlder: input.has("allowOlder"),
     recoversAdministrator,
     check: () => post(caller, pathWith(`${paths.restores}/finish`, finishQuery), new Uint8Array(0)),
     onSource: async (source, found) => {
-      const ageMs = await source.signAgeMs(found, Date.now());
-      if (ageMs !== null && !isDrill) {
-        note(
-          `Warning: the source has given a sign of life ${timeText(ageMs)} ago. If it still runs, both clusters take writes from now on: stop it. \`flotilla switchover\` avoids that.`,
-        );
+      if (found.needs_records && !isDrill && !input.has("closeSource")) {
+        await refuseIfAlive(source, found, { ...options, nowMs: Date.now() });
       }
     },
     finish: (run, outline) => finishWhole(input, caller, { run, outline }),

@@ -1,14 +1,16 @@
 import { messageOf } from "../../../cluster/errors.ts";
-import { hasFeature } from "../../../cluster/feature-level.ts";
 import {
+  failover,
   promotionFile,
+  readLastSigns,
   readPromotion,
   readPromotionFiles,
   sourceIn,
   writePromotion,
 } from "../../../storage/backup/archive/promotion-record.ts";
 import { refusal } from "../base/failure.ts";
-import type { StandbySource } from "./source.ts";
+import { timeText } from "../base/output.ts";
+import { pollMs, type StandbySource } from "./source.ts";
 import type { Standby } from "./standby-client.ts";
 
 /** A standby that has reached its last state, and is about to open. */
@@ -20,62 +22,96 @@ export interface OpeningStandby {
   readonly source: Pick<StandbySource, "name" | "target" | "keys"> | null;
 }
 
+/** The dependencies of `refuseIfAlive`, which a simulator can replace. */
+export interface AliveCheckOptions {
+  readonly nowMs: number;
+  readonly sleep: (ms: number) => Promise<void>;
+  readonly note: (text: string) => void;
+}
+
 /** A failover must not wait long for a target that refuses writes. */
 const writeMs = 10_000;
 
 const later =
   "The promoted cluster stores it as soon as it can, if it has continuous backup in the target of the source.";
 
+/** Throws if the source stores a sign of life before its next one is overdue. */
+export async function refuseIfAlive(
+  { target, keys }: Pick<StandbySource, "target" | "keys">,
+  { chain }: Standby,
+  { nowMs, sleep, note }: AliveCheckOptions,
+): Promise<void> {
+  // Any copy of the source counts, because the record closes them all.
+  const read = () => {
+    const options = { key: keys[0] ?? null, signal: AbortSignal.timeout(writeMs) };
+    return readLastSigns(target, sourceIn(chain).cluster, options);
+  };
+  const before = await read();
+  const waits = before.map(
+    ({ manifest, untilMs }) =>
+      2 * (manifest.lineage?.interval_ms ?? 0) - Math.max(0, nowMs - untilMs),
+  );
+  const waitMs = Math.max(0, ...waits);
+  if (waitMs > 0) {
+    note(`Checking for up to ${timeText(waitMs)} that the source has stopped.`);
+  }
+  for (let leftMs = waitMs; leftMs > 0; leftMs -= pollMs) {
+    await sleep(Math.min(leftMs, pollMs));
+    if ((await read()).some((sign) => !before.some((it) => it.untilMs === sign.untilMs))) {
+      throw refusal(
+        "the source still runs, and its last writes would be lost. Use `flotilla switchover`, or add --drill for a test. To promote anyway, add --close-source",
+      );
+    }
+  }
+}
+
 /**
- * Stores the record of a promotion in the target, where the source finds it when it returns. A
- * failure is only a warning. Resolves to a function that takes the record back.
+ * Stores the record of a promotion in the target, which closes the source. Resolves to a function
+ * that takes the record back. Only a switchover goes on after a failure: its source is closed.
  *
  * @param closing the number of the closure, if a switchover has closed the source
  */
 export async function storeRecord(
   { run, clusterId, standby, source }: OpeningStandby,
   note: (text: string) => void,
-  closing = 0,
+  closing = failover,
 ): Promise<() => Promise<void>> {
   const { chain, applied, revision = 0, point_at: pointAt } = standby;
   const nothing = () => Promise.resolve();
-  const warn = (why: string): void => {
-    const who = closing > 0 ? "an older copy of the source" : "the source";
-    note(`Warning: ${why}, so ${who} may take writes if it starts again. ${later}`);
-  };
   if (source === null) {
-    warn("the target has no record of this promotion");
+    note(`The source does not close until its target has a record of this promotion. ${later}`);
     return nothing;
   }
   const { target, keys } = source;
   const { cluster } = sourceIn(chain);
   const options = { key: keys[0] ?? null, signal: AbortSignal.timeout(writeMs) };
-  const names = { id: run, successor_id: clusterId, late_ms: 0, closing };
+  const names = { id: run, successor_id: clusterId, closing };
   const facts = { ...names, chain, applied, revision, pointMs: Date.parse(pointAt) };
+  const before = await readPromotionFiles(target, cluster, options.signal).catch(() => []);
   try {
-    const before = await readPromotionFiles(target, cluster, options.signal).catch(() => []);
-    const sign = await writePromotion(target, facts, options);
-    if (sign === null) {
-      throw new Error("it has no segment of the source");
-    }
-    if (closing === 0 && !hasFeature(sign.featureLevel, "promotion_records")) {
-      note("Warning: the source is below feature level 7, so it takes writes if it comes back.");
-    } else if (closing === 0 && source.name !== standby.target) {
-      note(
-        `Warning: the record of this promotion is in ${source.name}. If that is a copy of the target, the source does not see it. ${later}`,
-      );
-    }
-    return async () => {
-      const signal = AbortSignal.timeout(writeMs);
-      const index = (await readPromotionFiles(target, cluster, signal)).length - 1;
-      const file = promotionFile(cluster, Math.max(0, index));
-      const old = before[index];
-      await (old === undefined ? target.remove(file, signal) : target.replace(file, old, signal));
-    };
+    await writePromotion(target, facts, options);
   } catch (error) {
-    warn(`the target has not stored the record of this promotion (${messageOf(error)})`);
+    const why = `the target has not stored the record of this promotion (${messageOf(error)})`;
+    if (closing === failover) {
+      const advice =
+        "Let this command write to the target. Or stop the source for good, and add --without-target.";
+      throw new Error(`${why}, so the source would not close.\n${advice}`, { cause: error });
+    }
+    note(`Warning: ${why}, so an older copy of the source would not close. ${later}`);
     return nothing;
   }
+  if (closing === failover && source.name !== standby.target) {
+    note(
+      `Warning: the record of this promotion is in ${source.name}. If that is a copy of the target, the source does not see it. ${later}`,
+    );
+  }
+  return async () => {
+    const signal = AbortSignal.timeout(writeMs);
+    const index = (await readPromotionFiles(target, cluster, signal)).length - 1;
+    const file = promotionFile(cluster, Math.max(0, index));
+    const old = before[index];
+    await (old === undefined ? target.remove(file, signal) : target.replace(file, old, signal));
+  };
 }
 
 /** Throws if an interrupted promotion of this standby has left its record in the target. */
@@ -88,7 +124,7 @@ export async function refuseIfRecorded(
   const record = await readPromotion(target, sourceIn(chain).cluster, options);
   if (record?.successor_id === clusterId) {
     throw refusal(
-      `this cannot be a drill, because an earlier \`flotilla promote\` has stored its record in ${name}. Delete this standby, and run \`flotilla switchover --overrule\` on the source when it shows standby_promoted or writes_closed`,
+      `this cannot be a drill, because an earlier \`flotilla promote\` has stored its record in ${name}. Delete this standby, and run \`flotilla switchover --overrule\` on the source when it has closed`,
     );
   }
 }

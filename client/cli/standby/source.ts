@@ -139,14 +139,6 @@ export class StandbySource {
     return point;
   }
 
-  /** Resolves to the age of the source's last sign of life, or to null if the next is overdue. */
-  async signAgeMs(standby: Standby, nowMs: number): Promise<number | null> {
-    const chain = this.#chainOf(standby);
-    const sign = chain && (await readSignOfLife(chain, { keys: this.keys }));
-    const ageMs = Math.max(0, nowMs - (sign?.untilMs ?? 0));
-    return sign && ageMs <= quietPolls(sign.manifest) * pollMs ? ageMs : null;
-  }
-
   #survey(): Promise<Archive> {
     const options = { keys: this.keys, damaged: this.#damaged, cluster: this.#given };
     return scanArchive(this.target, options);

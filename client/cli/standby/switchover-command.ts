@@ -138,7 +138,7 @@ async function undo(sides: SwitchoverOptions, callers: Callers): Promise<FinalRe
       );
     }
   } else if (state === "open") {
-    note(`Warning: the cluster ${standby.id} is no standby, and takes writes, too.`);
+    throw new Error(`the cluster ${standby.id} is no standby: both clusters take writes`);
   }
   return opened(callers.source);
 }
@@ -203,13 +203,8 @@ function throwForStandby(error: unknown): never {
 /** Resolves to the id of a cluster. Throws if it cannot take part in a switchover. */
 async function idOf(caller: Caller, role: string): Promise<string> {
   const { cluster_id: id, feature_level: level } = await pin(caller);
-  if (!hasFeature(level, "switchover")) {
-    throw refusal(`the ${role} needs feature level 6: upgrade all its nodes`);
-  }
   if (!hasFeature(level, "moved_locks")) {
-    note(
-      `Warning: the ${role} is below feature level 7, so locks and the claims of jobs do not move. Another program can get them while their holders still work. Stop these holders before a switchover, or upgrade first.`,
-    );
+    throw refusal(`the ${role} needs feature level 7: upgrade all its nodes`);
   }
   return id;
 }

@@ -460,8 +460,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "A standby was promoted while its source ran"
-          description: "Both clusters may take writes, unless it was a drill."
+          summary: "A promotion has not closed its source"
+          description: "Both clusters may take writes."
           runbook: '{{ or $externalLabels.flotilla_url "http://localhost:8080" | reReplaceAll "/$" "" }}/docs/troubleshooting.md#flotillastandbypromoted'
       - alert: FlotillaContinuousBackupBehind
         expr: max by (job, namespace, cluster) (flotilla_health_findings{code="continuous_backup_behind"}) > 0

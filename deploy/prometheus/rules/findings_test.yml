@@ -203,8 +203,8 @@ tests:
         exp_alerts:
           - exp_labels: { job: flotilla, severity: warning }
             exp_annotations:
-              summary: "A standby was promoted while its source ran"
-              description: "Both clusters may take writes, unless it was a drill."
+              summary: "A promotion has not closed its source"
+              description: "Both clusters may take writes."
               runbook: http://localhost:8080/docs/troubleshooting.md#flotillastandbypromoted
   - name: continuous_backup_behind fires on any node, after 5m
     interval: 1m

@@ -66,7 +66,7 @@ export interface ContinuousStatus {
   readonly gaps: number;
   /** The branch that the cluster writes, or null if it is not known. */
   readonly branch: number | null;
-  /** A standby that was promoted while this cluster ran, until an operator overrules that. */
+  /** A standby whose promotion has not closed this cluster, until an operator overrules that. */
   readonly promotedStandbyId: string | null;
 }
 

@@ -1,6 +1,6 @@
 import { hash, timingSafeEqual } from "node:crypto";
+import { hasFeature } from "../../../cluster/feature-level.ts";
 import { type BackupKey, Cipher } from "../files/encryption.ts";
-import type { SegmentPosition } from "../files/lineage.ts";
 import {
   BackupError,
   damaged,
@@ -10,41 +10,23 @@ import {
 } from "../targets/backup-error.ts";
 import { readPast } from "../targets/chunk-queue.ts";
 import { pathOf, type Target } from "../targets/target.ts";
-import { branchOf, mapConcurrently } from "./archive.ts";
-import { shortIdLength, listChains, readHead, type ChainReadOptions } from "./chains.ts";
+import { mapConcurrently } from "./archive.ts";
+import { type ChainHead, listChains, readHead, shortIdLength } from "./chains.ts";
 
-/** A segment, and the last time at which its cluster had that state, by that cluster's clock. */
-export interface SignOfLife extends SegmentPosition {
-  readonly at_ms: number;
-}
-
-/** The last sign of life in one branch of a cluster. Copies of a cluster have their own. */
-export interface BranchSignOfLife extends SignOfLife {
-  readonly branch: number;
-}
-
-/** The file by which a promoted standby informs its source. Properties are named as in JSON. */
+/** The file by which a promoted standby closes its source. Properties are named as in JSON. */
 export interface PromotionRecord {
   /** Identifies the promotion. A source cluster decides only once about each. */
   readonly id: string;
   readonly successor_id: string;
-  /** The time from the promotion to this record. It is 0 if the command has written it. */
-  readonly late_ms: number;
-  /** In a switchover, the number of the source's closure. Otherwise 0. */
+  /** In a switchover, the number of the source's closure. Otherwise `failover`, or formerly 0. */
   readonly closing: number;
-  /** The state with which the standby has opened, and its revision. */
-  readonly state: SignOfLife;
+  /** The segment with which the standby has opened, its time, and its revision. */
+  readonly state: Readonly<Record<"chain" | "number" | "at_ms", number>>;
   readonly revision: number;
-  /** The source's last signs of life so far: in the standby's branch, and in the others. */
-  readonly seen: BranchSignOfLife;
-  readonly others: readonly BranchSignOfLife[];
 }
 
 /** The parts of a `PromotionRecord` that are known without reading the target. */
-export interface PromotionFacts extends Omit<
-  PromotionRecord,
-  "state" | "revision" | "seen" | "others"
-> {
+export interface PromotionFacts extends Omit<PromotionRecord, "state" | "revision"> {
   /** The position of the standby; see `StandbyProgress`. The revision is 0 if it is unknown. */
   readonly chain: string;
   readonly applied: number;
@@ -52,11 +34,17 @@ export interface PromotionFacts extends Omit<
   readonly pointMs: number;
 }
 
-/** The newest sign of life in a chain, with the revision and the feature level of its segment. */
-export interface LastSignOfLife extends BranchSignOfLife {
-  readonly revision: number;
-  readonly featureLevel: number;
+/** The options for reading and writing records. */
+export interface RecordOptions {
+  readonly key: BackupKey | null;
+  readonly signal: AbortSignal;
 }
+
+/**
+ * The `closing` of a promotion without a switchover. No source has had a closure with this number,
+ * so the record also closes those of earlier releases.
+ */
+export const failover = Number.MAX_SAFE_INTEGER;
 
 /** The beginning of the runs of a promotion that is a drill, and leaves no record. */
 export const drillRunPrefix = "promote-drill.";
@@ -65,8 +53,6 @@ const formatName = "flotilla-promotion";
 const bytesMax = 4096;
 /** Maximum number of promotion files of one cluster. Every check reads all of them. */
 const filesMax = 100;
-/** Maximum number of other branches in a record. */
-const othersMax = 16;
 
 /**
  * Returns the name of a promotion file, which is in the root of the target. A promotion overwrites
@@ -87,61 +73,39 @@ export function sourceIn(chain: string): { readonly cluster: string; readonly nu
 export async function readLastSigns(
   target: Target,
   clusterId: string,
-  options: ChainReadOptions,
-): Promise<LastSignOfLife[]> {
-  const all = await listChains(target, options.signal);
+  { key, signal }: RecordOptions,
+): Promise<ChainHead[]> {
+  const all = await listChains(target, signal);
   const chains = all.filter(({ cluster }) => clusterId.startsWith(cluster));
-  const signs = await mapConcurrently(target, chains, async (chain) => {
+  const heads = await mapConcurrently(target, chains, (chain) =>
     // An older chain may have moved to a class of storage that cannot be read.
-    const head = await readHead(chain, options).catch((error: unknown) =>
+    readHead(chain, { keys: key ? [key] : [], signal }).catch((error: unknown) =>
       isRefusedFile(error) && chain !== chains.at(-1) ? null : Promise.reject(error),
-    );
-    if (head === null) {
-      return [];
-    }
-    const { revision, feature_level: featureLevel } = head.manifest;
-    const sign = { chain: chain.number, number: head.number, at_ms: head.untilMs };
-    return [{ ...sign, branch: branchOf(head), revision, featureLevel }];
-  });
-  return signs.flat();
+    ),
+  );
+  return heads.filter((head) => head !== null);
 }
 
-function signOf({ branch, chain, number, at_ms }: BranchSignOfLife): BranchSignOfLife {
-  return { branch, chain, number, at_ms };
-}
-
-/**
- * Stores the record of a promotion, with the source's last signs of life. Resolves to the sign of
- * life in the standby's branch. Stores nothing and resolves to null if the target has no chain of
- * the source.
- */
+/** Stores the record of a promotion. Throws if the source would ignore it. */
 export async function writePromotion(
   target: Target,
   { chain, applied, revision, pointMs, ...facts }: PromotionFacts,
-  { key, signal }: { readonly key: BackupKey | null; readonly signal: AbortSignal },
-): Promise<LastSignOfLife | null> {
+  options: RecordOptions,
+): Promise<void> {
+  const { key, signal } = options;
   const { cluster, number } = sourceIn(chain);
-  const signs = await readLastSigns(target, cluster, { keys: key ? [key] : [], signal });
-  const followed = signs.find((it) => it.chain === number) ?? signs.at(-1);
-  const lastIn = new Map(signs.map((it) => [it.branch, it]));
-  const sign = (followed && lastIn.get(followed.branch)) ?? null;
-  if (sign !== null) {
-    const record: PromotionRecord = {
-      ...facts,
-      state: { chain: number, number: applied, at_ms: pointMs },
-      revision: revision || sign.revision,
-      seen: signOf(sign),
-      others: [...lastIn.values()]
-        .filter((it) => it !== sign)
-        .slice(-othersMax)
-        .map(signOf),
-    };
-    const body = { format: formatName, cluster, ...record };
-    const proofs = { mac: key && macOf(body, key), sha256: hash("sha256", JSON.stringify(body)) };
-    const content = Buffer.from(`${JSON.stringify({ ...body, ...proofs }, null, 2)}\n`);
-    await storeAsLast(target, cluster, content, signal);
+  const last = (await readLastSigns(target, cluster, options)).at(-1)?.manifest;
+  if (last !== undefined && !hasFeature(last.feature_level, "promotion_records")) {
+    throw new BackupError("foreign", "the source is below feature level 7, and would ignore it");
   }
-  return sign;
+  const state = { chain: number, number: applied, at_ms: pointMs };
+  const record: PromotionRecord = { ...facts, state, revision: revision || (last?.revision ?? 0) };
+  // Release 0.8.0 takes a record without these for damaged.
+  const unused = { late_ms: 0, seen: { branch: 0, ...state }, others: [] };
+  const body = { format: formatName, cluster, ...record, ...unused };
+  const proofs = { mac: key && macOf(body, key), sha256: hash("sha256", JSON.stringify(body)) };
+  const content = Buffer.from(`${JSON.stringify({ ...body, ...proofs }, null, 2)}\n`);
+  await storeAsLast(target, cluster, content, signal);
 }
 
 async function storeAsLast(
@@ -205,7 +169,7 @@ async function readFile(target: Target, file: string, signal: AbortSignal): Prom
 export async function readPromotion(
   target: Target,
   clusterId: string,
-  { key, signal }: { readonly key: BackupKey | null; readonly signal: AbortSignal },
+  { key, signal }: RecordOptions,
 ): Promise<(PromotionRecord & { readonly isProven: boolean }) | null> {
   const contents = await readPromotionFiles(target, clusterId, signal);
   const content = contents.at(-1);
@@ -243,15 +207,9 @@ function isRecord(body: Json): body is Json & PromotionRecord {
   const isName = (value: unknown) => typeof value === "string" && /^[!-~]{1,128}$/.test(value);
   const hasCounts = (json: Json, names: readonly string[]) =>
     names.every((name) => Number.isSafeInteger(json[name]) && Number(json[name]) >= 0);
-  const positionFields = ["chain", "number", "at_ms"];
-  const isSign = (value: unknown) =>
-    hasCounts(Object(value) as Json, ["branch", ...positionFields]);
   return (
     [body["id"], body["successor_id"]].every(isName) &&
-    hasCounts(body, ["late_ms", "closing", "revision"]) &&
-    hasCounts(Object(body["state"]) as Json, positionFields) &&
-    isSign(body["seen"]) &&
-    Array.isArray(body["others"]) &&
-    body["others"].every(isSign)
+    hasCounts(body, ["closing", "revision"]) &&
+    hasCounts(Object(body["state"]) as Json, ["chain", "number", "at_ms"])
   );
 }

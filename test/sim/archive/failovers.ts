@@ -1,19 +1,20 @@
-import { storeRecord } from "../../../client/cli/standby/promotion-record.ts";
+import { refuseIfAlive, storeRecord } from "../../../client/cli/standby/promotion-record.ts";
 import { StandbySource } from "../../../client/cli/standby/source.ts";
 import type { Standby } from "../../../client/cli/standby/standby-client.ts";
+import { drillRunPrefix } from "../../../storage/backup/archive/promotion-record.ts";
 import { check } from "../violation.ts";
 import { intervalMs, type ModelCluster } from "./model-cluster.ts";
 import { Site } from "./site.ts";
 
 /** The state of a source while its standby is promoted. */
-type Fate = "runs" | "stopped" | "down" | "hung";
+type Fate = "drill" | "runs" | "stopped" | "down" | "hung";
 
 const episodes = 2;
 const hourMs = 3_600_000;
 /** The time in which a cluster finds a record, unless it rests. */
 const lookMs = 2 * intervalMs + 2000;
 
-/** Promotes standbys of one source: in drills, and while it is away. The clocks are wrong. */
+/** Promotes standbys of one source: in drills, while it runs, and while it is away. */
 export class Failovers {
   readonly #site: Site;
   readonly #note: (kind: string, detail?: string) => void;
@@ -46,12 +47,12 @@ export class Failovers {
       this.#isIdle = random.chance(0.4);
       await this.#pass(this.#isIdle && random.chance(0.1) ? hourMs / 2 : 3 * intervalMs, true);
       await this.#episode(
-        random.pick(["runs", "runs", "runs", "stopped", "stopped", "down", "hung"]),
+        random.pick(["drill", "runs", "runs", "stopped", "stopped", "down", "hung"]),
       );
       // A verdict that the cluster had forgotten would close it here.
       await this.#restart();
-      await this.#pass(lookMs, true);
-      check(source.status?.promotedStandbyId === null, "a decision stays", () => "it is back");
+      await this.#pass(lookMs);
+      check(source.takesWrites, "a decision stays", () => source.events.join("\n"));
     }
   }
 
@@ -60,19 +61,25 @@ export class Failovers {
     const source = this.#source;
     const isLate = random.chance(0.4);
     this.#note(`failovers: ${fate}${isLate ? ", without target" : ""}`);
-    const copy = source.copy();
     const lagging = isLate && random.chance(0.5) ? await this.#standby() : null;
     await this.#pass(random.between(1, 3 * intervalMs), true);
     if (fate === "stopped") {
       source.stop();
-    } else if (fate !== "runs") {
+    } else if (fate === "down" || fate === "hung") {
       source.link = fate;
     }
     await this.#pass(random.between(fate === "stopped" ? 100 : lookMs, 2 * lookMs));
     const next = this.#site.found();
-    await this.#promote(next, lagging ?? (await this.#standby()), isLate);
-    if (fate === "runs") {
-      await this.#drill(next, isLate, copy);
+    const standby = lagging ?? (await this.#standby());
+    await this.#watch(standby, fate === "runs" || fate === "drill");
+    await this.#promote(next, standby, fate === "drill" ? drillRunPrefix : "promote-", isLate);
+    if (fate === "drill") {
+      next.start();
+      await this.#pass(2 * lookMs, true);
+      await this.#restart(this.#skew());
+      await this.#pass(lookMs, true);
+    } else if (fate === "runs") {
+      await this.#replace(next);
     } else {
       await this.#return(next, isLate, fate === "stopped");
     }
@@ -81,27 +88,36 @@ export class Failovers {
     await this.#pass(lookMs, true);
   }
 
-  async #drill(next: ModelCluster, isLate: boolean, copy: ModelCluster): Promise<void> {
-    const { random } = this.#site;
-    const source = this.#source;
-    await this.#pass(2 * lookMs, true);
-    if (random.chance(0.5)) {
-      await this.#restart(isLate ? 0 : this.#skew());
-    }
+  /** Does the check of `promote`. A clock that is ahead of the source's would hide that source. */
+  async #watch(standby: Standby, isAlive: boolean): Promise<void> {
+    const site = this.#site;
+    const nowMs = site.now + this.#source.skews.holder - site.random.pick([0, hourMs]);
+    const options = { nowMs, sleep: (ms: number) => site.time.pause(ms), note() {} };
+    let outcome = "";
+    void site.time
+      .pause(0)
+      .then(() => refuseIfAlive(site, standby, options))
+      .then(
+        () => (outcome = "goes on"),
+        (error: Error) => (outcome = error.message),
+      );
+    await this.#pass(2 * lookMs);
+    const isRight = outcome.includes(isAlive ? "still runs" : "goes on");
+    check(isRight, "only a running source stops a promotion", () => outcome);
+  }
+
+  async #replace(next: ModelCluster): Promise<void> {
     next.start();
-    // A cluster that rests looks in every thirtieth round.
-    for (let left = 16; left > 0 && !source.status?.promotedStandbyId; left--) {
-      await this.#pass(lookMs, true);
-    }
-    const found = source.status?.promotedStandbyId;
-    check(found === next.disk.id, "a drill is reported", () => `${found}`);
-    if (!isLate && random.chance(0.2)) {
-      this.#note("failovers: copies after a drill");
-      copy.start();
-      await this.#site.run(lookMs);
-      check(copy.takesWrites, "a drill stops nothing", () => "an older copy is closed");
-      copy.stop();
-    }
+    // A cluster that rests looks only in every thirtieth round, or after a write.
+    this.#isIdle = false;
+    await this.#pass(3 * lookMs);
+    this.#checkClosed(next);
+  }
+
+  #checkClosed(next: ModelCluster): void {
+    const { disk, writeGate, events } = this.#source;
+    const isClosed = writeGate.isClosed && disk.closure?.standbyId === next.disk.id;
+    check(isClosed, "a replaced source closes", () => events.join("\n"));
   }
 
   async #return(next: ModelCluster, isLate: boolean, isStopped: boolean): Promise<void> {
@@ -124,7 +140,7 @@ export class Failovers {
       source.stop();
     }
     source.link = "up";
-    source.skew(source.skews.holder + (isLate ? 0 : this.#skew()));
+    source.skew(source.skews.holder + this.#skew());
     if (!source.isRunning) {
       source.start();
       for (let left = isSourceFirst ? 0 : 50; left > 0; left--) {
@@ -143,9 +159,7 @@ export class Failovers {
     await this.#pass(lookMs);
     next.stop();
     await (random.chance(0.3) && this.#restart());
-    const { standbyId } = source.disk.closure ?? {};
-    const isClosed = source.writeGate.isClosed && standbyId === next.disk.id;
-    check(isClosed, "a replaced source closes", () => source.events.join("\n"));
+    this.#checkClosed(next);
   }
 
   /** Returns a standby with the newest state of the source. */
@@ -160,12 +174,19 @@ export class Failovers {
   }
 
   /** Does what `promote` does. The cluster does not run yet, as if it were cut off. */
-  async #promote(next: ModelCluster, standby: Standby, isLate: boolean): Promise<void> {
+  async #promote(
+    next: ModelCluster,
+    standby: Standby,
+    role: string,
+    isLate: boolean,
+  ): Promise<void> {
     const { target, keys, now } = this.#site;
-    const run = `promote-${++this.#count}`;
+    const run = role + ++this.#count;
     const source = isLate ? null : { name: target.name, target, keys };
     const nowMs = now + this.#skew();
-    await storeRecord({ run, clusterId: next.disk.id, standby, source }, () => {});
+    if (role !== drillRunPrefix) {
+      await storeRecord({ run, clusterId: next.disk.id, standby, source }, () => {});
+    }
     next.skew(nowMs - now);
     next.restore("", standby.revision ?? 0);
     const times = { pointMs: Date.parse(standby.point_at), seenMs: nowMs };

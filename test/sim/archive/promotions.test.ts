@@ -8,6 +8,7 @@ import { type ClosureRequest, placeOf } from "../../../server/base/api/restores.
 import { queryNamespaceReplica } from "../../../server/routing/replica-reads.ts";
 import { BackupError } from "../../../storage/backup/targets/backup-error.ts";
 import {
+  failover,
   promotionFile,
   readPromotion,
   writePromotion,
@@ -17,7 +18,6 @@ import type { Command } from "../../../storage/commands/commands.ts";
 import { isWhole } from "../../../storage/commands/restore-commands.ts";
 import { continuous, startAt, stored, takeBase } from "../node/continuous.ts";
 import { on } from "../node/going-back.ts";
-import { leaderOf } from "../node/moving.ts";
 import type { ScriptedCluster } from "../node/scripted-cluster.ts";
 import { bytes, write } from "../node/transaction-operations.ts";
 import { intervalMs } from "./model-cluster.ts";
@@ -72,6 +72,18 @@ async function startPair(
     return command.notes.join("\n");
   };
   return { source, standby, promote, standbyId: standby.node("n1").meta.map?.clusterId };
+}
+
+const keyless = { key: null, signal: new AbortController().signal };
+
+function factsOf(sourceId: string, closing = failover, id = "run") {
+  const place = {
+    chain: `changes-${sourceId.slice(0, 12)}-1`,
+    applied: 1,
+    revision: 0,
+    pointMs: 0,
+  };
+  return { id, successor_id: "b", closing, ...place };
 }
 
 function deny(): never {
@@ -238,21 +250,21 @@ test("a source that has lost its majority closes before its first write, until i
   assert.deepEqual([await put(source, "a"), findingOf(source)], ["ok", null]);
 });
 
-test("a drill during a rolling restart only raises a finding, also after a later outage", async () => {
-  const { source, promote, standbyId } = await startPair(3);
-  for (let round = 0; round < 3; round++) {
-    const machine = source.machine(leaderOf(source, metaShard));
-    machine.end("killed");
-    await (round === 1 && promote());
-    await machine.start();
-    await source.pass(1500);
-  }
-  assert.deepEqual([await put(source, "a"), findingOf(source)], ["ok", standbyId]);
-  stop(source);
-  await start(source);
-  assert.deepEqual([await put(source, "a"), findingOf(source)], ["ok", standbyId]);
-  await overrule(source);
-  assert.equal(findingOf(source), null);
+test("a running source closes, unless an earlier release has taken the promotion for a drill", async () => {
+  const { source, promote } = await startPair(3);
+  await promote();
+  await source.until(() => source.node("n1").meta.isClosed(), 30_000);
+
+  const site = new Site();
+  const cluster = site.found().start();
+  await site.run(3 * intervalMs);
+  cluster.stop();
+  await writePromotion(site.target, factsOf(cluster.disk.id, 0), keyless);
+  const known = [{ id: "run", successorId: "b", revision: 0, verdict: "reported", closing: 0 }];
+  cluster.disk.ledger = { ...cluster.disk.ledger, promotions: { known, absences: [] } };
+  cluster.start();
+  await site.run(3 * intervalMs);
+  assert.deepEqual([cluster.takesWrites, cluster.status?.promotedStandbyId], [true, "b"]);
 });
 
 test("a closed source gives up its last writes only with --after-promotion, and can take over again", async () => {
@@ -286,10 +298,13 @@ test("the record precedes the opening, and a refused promotion takes it back", a
   const readOnly = source.target.behind(async (kind, effect) =>
     kind === "write" ? Promise.reject(new BackupError("target", "it is read-only")) : effect(),
   );
-  assert.match(await promote(commandFor(standby, readOnly)), /not stored.*it is read-only/);
+  await assert.rejects(promote(commandFor(standby, readOnly)), /read-only[^]*--without-target/);
+  assert.equal(await put(standby, "a"), "restoring");
+  await promote(undefined, true);
+  assert.equal(await put(standby, "a"), "ok");
 });
 
-test("a source closes if it reads the record only later, or if its machine was suspended", async () => {
+test("a source closes if it reads the record only later", async () => {
   const { source, promote } = await startPair();
   stop(source);
   await promote();
@@ -302,12 +317,6 @@ test("a source closes if it reads the record only later, or if its machine was s
   await stored(source);
   target.read = read;
   await source.until(() => source.node("n1").meta.isClosed(), 30_000);
-
-  // The time of a scripted cluster stands still while another one runs.
-  const other = await startPair();
-  await other.promote();
-  other.source.machine("n1").suspendedMs = 60_000;
-  await other.source.until(() => other.source.node("n1").meta.isClosed(), 30_000);
 });
 
 test("the newest record counts in a bucket that replaces no file and refuses missing ones", async () => {
@@ -320,44 +329,36 @@ test("the newest record counts in a bucket that replaces no file and refuses mis
   const has = (file: string) => target.paths().includes(file);
   target.read = (file, ...rest) => (has(file) ? read(file, ...rest) : deny());
   target.replace = async (file, ...rest) => (has(file) ? deny() : replace(file, ...rest));
-  const place = { chain: `changes-${id.slice(0, 12)}-1`, applied: 1, revision: 0, pointMs: 0 };
-  const options = { key: null, signal: new AbortController().signal };
-  for (const run of ["drill", "failover", "after the first record has expired"]) {
+  for (const run of ["first", "second", "after-the-first-has-expired"]) {
     await (run.startsWith("after") && target.remove(promotionFile(id)));
-    const facts = { id: run.replaceAll(" ", "-"), successor_id: "b", late_ms: 0, closing: 0 };
-    await writePromotion(target, { ...facts, ...place }, options);
-    assert.equal((await readPromotion(target, id, options))?.id, facts.id);
+    await writePromotion(target, factsOf(id, failover, run), keyless);
+    assert.equal((await readPromotion(target, id, keyless))?.id, run);
   }
 });
 
-test("below feature level 7, the command warns, and the source stays open", async () => {
+test("a source below feature level 7 would stay open, so the command refuses", async () => {
   const { source, promote } = await startPair(1, 6);
   stop(source);
-  assert.match(await promote(), /below feature level 7/);
-  await start(source);
-  assert.equal(await put(source, "a"), "ok");
-  assert.equal(source.node("n1").meta.backups.promotions, undefined);
+  await assert.rejects(promote(), /below feature level 7/);
 });
 
-test("only an intact record with the source's key closes it, or any copy after a switchover", async () => {
+test("only an intact record with the source's key closes it, or any copy of it", async () => {
   const cases = [
     { isClosed: true },
     { isClosed: false, hasKey: false },
     { isClosed: false, isDamaged: true },
-    { isClosed: false, ranMs: 6 * intervalMs },
+    { isClosed: true, closing: 0 },
+    { isClosed: true, ranMs: 6 * intervalMs },
     { isClosed: true, ranMs: 6 * intervalMs, closing: 1 },
   ];
-  for (const { isClosed, hasKey = true, isDamaged = false, ranMs = 0, closing = 0 } of cases) {
+  for (const { isClosed, hasKey = true, isDamaged = false, ranMs = 0, closing } of cases) {
     const site = new Site();
     const key = site.addKey();
     const cluster = site.found().start();
     await site.run(3 * intervalMs);
     const copy = cluster.copy();
-    const chain = `changes-${cluster.disk.id.slice(0, 12)}-1`;
-    const place = { chain, applied: 1, revision: 0, pointMs: 0 };
-    const facts = { id: "run", successor_id: "b", late_ms: 0, closing, ...place };
-    const { signal } = new AbortController();
-    await writePromotion(site.target, facts, { key: hasKey ? key : null, signal });
+    const options = { ...keyless, key: hasKey ? key : null };
+    await writePromotion(site.target, factsOf(cluster.disk.id, closing), options);
     if (isDamaged) {
       site.target.damage(promotionFile(cluster.disk.id));
     }

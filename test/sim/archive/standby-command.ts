@@ -11,6 +11,7 @@ import type { RequestContext } from "../../../server/base/api/service.ts";
 import { defaultConfig } from "../../../server/base/config/config.ts";
 import type { ClusterNode } from "../../../server/node/cluster-node.ts";
 import { restoreRoutes } from "../../../server/protocols/http/restore/routes.ts";
+import { failover } from "../../../storage/backup/archive/promotion-record.ts";
 import { foldPoint } from "../../../storage/backup/continuous/fold-point.ts";
 import type { BackupKey } from "../../../storage/backup/files/encryption.ts";
 import type { BackupRecord } from "../../../storage/backup/records/records.ts";
@@ -89,7 +90,7 @@ export class StandbyCommand {
         ? null
         : () => Promise.resolve(this.#source(options.cluster, options.discard)),
       check: () => post(this.#caller, `${path}&run=check&dry_run=true`, new Uint8Array(0)),
-      confirm: () => Promise.resolve(options.closing ?? 0),
+      confirm: () => Promise.resolve(options.closing ?? failover),
       finish: (run, outline) => post(this.#caller, `${path}&run=${run}`, outline),
     };
     return (await this.#replicator(options.role ?? roles.promotion).promote(promotion)).standby;

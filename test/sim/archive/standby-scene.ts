@@ -32,7 +32,7 @@ export function segmentOf(afterRevision: number, accessEpoch: number) {
 
 /** Returns the first record of a backup or a segment. */
 export function beginOf(revision: number, clusterId = "5bac58ad5c76"): BackupRecord {
-  const names = { backupId: "", clusterId, featureLevel: 4, takenAtMs: 0 };
+  const names = { backupId: "", clusterId, featureLevel: 8, takenAtMs: 0 };
   return { type: "begin", ...names, revision: Revision(revision), shards: [] };
 }
 

@@ -5,7 +5,7 @@
  */
 import { hasFeature } from "../../../../cluster/feature-level.ts";
 import type { ArchiverRecord } from "../../../../cluster/sharding/cluster-map.ts";
-import { metaShard, type NodeId } from "../../../../cluster/types.ts";
+import { metaShard } from "../../../../cluster/types.ts";
 import { jumpMs } from "../../../../storage/backup/files/lineage.ts";
 import { branchIn } from "../../../../storage/commands/backup-ledger.ts";
 import { awaitsFinal, isReplaced, isShut } from "../../../../storage/commands/closure.ts";
@@ -132,7 +132,7 @@ export class Archiver implements ContinuousBackup {
 
   #promotedStandbyId(): string | null {
     const { closure, restore } = this.#core.meta;
-    const found = promotionsOf(this.#core).findLast(({ verdict }) => verdict === "present");
+    const found = promotionsOf(this.#core).findLast(({ verdict }) => verdict === "reported");
     return found && !isShut(closure) && !isRestoring(restore) ? found.successorId : null;
   }
 
@@ -207,23 +207,9 @@ export class Archiver implements ContinuousBackup {
         store: store.promotions,
         contact: this.#contact,
         writer,
-        askOthers: () => this.#askOthers(),
         close: this.#options.close,
       });
     this.#dueMs = -Infinity;
-  }
-
-  /** Asks when the other nodes last reached the target, which a restarted node cannot know. */
-  async #askOthers(): Promise<void> {
-    const { env, meta, peers, replicas } = this.#core;
-    const askedMs = env.clock();
-    const request = Uint8Array.of(requestFlags.contact);
-    const ask = async (id: NodeId): Promise<void> => {
-      const report = await peers.ask(reportCall, id, request, { timeoutMs: askMs });
-      this.#contact.markReached(askedMs - (report?.contact?.contactAgeMs ?? Infinity));
-    };
-    const others = (meta.map?.nodes ?? []).map(({ id }) => id).filter((id) => id !== env.nodeId);
-    await Promise.all(others.filter((id) => replicas.multiRaft.peers.isReachable(id)).map(ask));
   }
 
   /**
@@ -233,7 +219,6 @@ export class Archiver implements ContinuousBackup {
   async finish(deadlineMs: number): Promise<void> {
     const { clock, timers, log } = this.#core.env;
     const sinceMs = clock();
-    this.#checker?.expedite();
     while (this.#storedMs < sinceMs && this.#mayAdvance()) {
       if (clock() >= Math.min(deadlineMs, sinceMs + finishMs.max)) {
         const reason = this.#obstacle ?? "the time is up";

@@ -1,20 +1,15 @@
 /**
  * Prevents split brain after a failover. A promoted standby leaves a record in the backup target.
  * The source looks for one at each interval, and first of all after an absence (it was down, or cut
- * off from the target). If the promotion happened during an absence, the source closes. The verdict
- * is stored in the meta shard first, so another node can finish the closing if this one dies.
+ * off from the target). Then it closes. The verdict is stored in the meta shard first, so another
+ * node can finish the closing if this one dies.
  */
 import { messageOf } from "../../../../cluster/errors.ts";
 import { hasFeature } from "../../../../cluster/feature-level.ts";
 import { BackupError } from "../../../../storage/backup/targets/backup-error.ts";
-import type { SignOfLife } from "../../../../storage/backup/archive/promotion-record.ts";
-import { branchIn } from "../../../../storage/commands/backup-ledger.ts";
-import { isShut } from "../../../../storage/commands/closure.ts";
-import {
-  type KnownPromotion,
-  noPromotions,
-  type PromotionChange,
-} from "../../../../storage/commands/promotion-notes.ts";
+import { failover } from "../../../../storage/backup/archive/promotion-record.ts";
+import { type Closure, isShut } from "../../../../storage/commands/closure.ts";
+import type { KnownPromotion } from "../../../../storage/commands/promotion-notes.ts";
 import {
   isPromoted,
   isRestoring,
@@ -26,15 +21,12 @@ import { Task } from "../schedule/task.ts";
 import type { ChainWriter } from "./chain-writer.ts";
 import { holdMs, type TargetContact } from "./target-contact.ts";
 import type { FoundPromotion, TargetPromotions } from "./target-promotions.ts";
-import { judgePromotion } from "./promotion-verdict.ts";
 
 /** The dependencies of `PromotionChecker`. */
 export interface PromotionCheckerOptions {
   readonly store: TargetPromotions;
   readonly contact: TargetContact;
-  readonly writer: Pick<ChainWriter, "isIdle" | "spendRead" | "last">;
-  /** Asks the other nodes when they last reached the target, and updates `contact`. */
-  readonly askOthers: () => Promise<void>;
+  readonly writer: Pick<ChainWriter, "isIdle" | "spendRead">;
   /** Closes the cluster, unless another closure has begun since the verdict. */
   readonly close: (promotion: KnownPromotion) => Promise<unknown>;
 }
@@ -64,9 +56,6 @@ export class PromotionChecker {
   /** The start of the first check, and whether one has ended. */
   #first = { sinceMs: Infinity, isOver: false };
   #retry = { atMs: -Infinity, failures: 0 };
-  #hasAsked = false;
-  /** The last heartbeat that this node stored while the cluster had contact with the target. */
-  #ownSign: SignOfLife | null = null;
   #warned = "";
   #ownRecord = { run: "", dueMs: -Infinity, pauseMs: 0 };
 
@@ -97,29 +86,22 @@ export class PromotionChecker {
     }
   }
 
-  /** Makes the next check due now, so that a stopping cluster records a drill as such. */
-  expedite(): void {
-    this.#checkedMs = -Infinity;
-  }
-
   stop(): void {
     this.#task?.cancel("this node no longer holds the chain");
   }
 
-  /** Checks for a promotion after an absence, before a new heartbeat can hide that absence. */
+  /** Checks for a promotion after an absence, so that a replaced cluster stores nothing. */
   async beforeRound(): Promise<void> {
     if (this.#options.contact.isAway || this.#isClosingDue) {
       await this.#startCheck();
     }
   }
 
-  /** Records the contact and the sign of life of a successful round. */
+  /** Records the contact of a successful round. */
   afterRound(startedMs: number): void {
-    const { contact, writer } = this.#options;
-    const atMs = writer.last?.manifest.lineage?.spans.at(-1)?.until_ms;
-    if (!contact.isAway && writer.last !== null && atMs !== undefined) {
+    const { contact } = this.#options;
+    if (!contact.isAway) {
       contact.markReached(startedMs);
-      this.#ownSign = { chain: writer.last.chain, number: writer.last.number, at_ms: atMs };
     }
   }
 
@@ -130,7 +112,7 @@ export class PromotionChecker {
   #closingDue(): KnownPromotion | undefined {
     const { closure } = this.#core.meta;
     const isDue = ({ verdict, closing }: KnownPromotion) =>
-      verdict === "away" && closing === (closure?.number ?? 0) && !isShut(closure);
+      verdict === "replaced" && closing === (closure?.number ?? 0) && !isShut(closure);
     return promotionsOf(this.#core).findLast(isDue);
   }
 
@@ -167,11 +149,7 @@ export class PromotionChecker {
 
   async #checkOnce(work: Work): Promise<void> {
     const { env, meta } = this.#core;
-    const { store, contact, writer, askOthers, close } = this.#options;
-    if (contact.isAway && !this.#hasAsked) {
-      await askOthers();
-    }
-    this.#hasAsked = true;
+    const { store, contact, writer, close } = this.#options;
     const startedMs = env.clock();
     writer.spendRead();
     const record = await store.read(work, (problem) =>
@@ -182,11 +160,12 @@ export class PromotionChecker {
       writer.spendRead();
     }
     const { isAway, isServing } = contact;
-    if (isAway || this.#isNew(record)) {
-      if (!(await meta.confirm())) {
-        throw new Error("shard 0 has no majority");
-      }
-      await this.#storeFindings(record, { isAway, isBack: isServing }, work);
+    // A node that has just returned may not know of an earlier verdict yet.
+    if ((isAway || this.#isNew(record)) && !(await meta.confirm())) {
+      throw new Error("shard 0 has no majority");
+    }
+    if (this.#isNew(record)) {
+      await this.#storeVerdict(record);
     }
     const due = this.#closingDue();
     if (due !== undefined) {
@@ -204,61 +183,27 @@ export class PromotionChecker {
     const { meta } = this.#core;
     return (
       record !== null &&
+      hasFeature(meta.map?.featureLevel ?? 0, "promotion_records") &&
+      !isRestoring(meta.restore) &&
       record.revision >= restoredRevisionOf(meta.restore) &&
       !promotionsOf(this.#core).some(({ id }) => id === record.id)
     );
   }
 
-  /** Stores the verdict on a new record, and the absence that has ended. */
-  async #storeFindings(
-    record: FoundPromotion | null,
-    { isAway, isBack }: Readonly<Record<"isAway" | "isBack", boolean>>,
-    work: Work,
-  ): Promise<void> {
-    const { env, meta } = this.#core;
-    // No standby can follow a cluster that has never stored a segment.
-    if (meta.backups.segments === undefined || isRestoring(meta.restore)) {
-      return;
-    }
-    if (!hasFeature(meta.map?.featureLevel ?? 0, "promotion_records")) {
-      const advice = "Below feature level 7, this one stays open: stop it, unless that was a drill";
-      if (this.#isNew(record) && !isShut(meta.closure) && record.closing === 0) {
-        this.#warn(`${promotedText(record)}. ${advice}`);
-      }
-      return;
-    }
-    const signs = await this.#options.store.readLastSigns(work);
-    const branch = branchIn(meta.backups);
-    const stored = signs.findLast((it) => it.branch === branch) ?? signs.at(-1);
-    const nowMs = Math.floor(env.wallClock());
-    const { chain = 0, number = 0, at_ms: fromMs = 0 } = this.#ownSign ?? stored ?? {};
-    const absence = isAway ? { chain, number, fromMs, untilMs: nowMs } : null;
-    if (this.#isNew(record)) {
-      const { closure, backups } = meta;
-      const { absences: earlierAbsences } = backups.promotions ?? noPromotions;
-      const intervalMs = env.config.backupSegmentInterval;
-      const history = { absence, earlierAbsences, branch, signs, closure, nowMs, intervalMs };
-      const { verdict } = judgePromotion(record, { ...history, ownSign: this.#ownSign });
-      const { id, successor_id: successorId, revision } = record;
-      const promotion = { id, successorId, revision, verdict, closing: closure?.number ?? 0 };
-      await this.#proposeChange({ type: "promotion", promotion });
-      if (verdict !== "settled") {
-        const result = verdict === "away" ? "This one was away, and closes" : "This one stays open";
-        const doubt = record.isProven ? "" : ", because the record lacks its key";
-        this.#warn(`${promotedText(record)}. ${result}${doubt}`);
-      }
-    }
-    if (absence !== null && isBack) {
-      await this.#proposeChange({ type: "absence", absence });
-    }
-  }
-
-  async #proposeChange(change: PromotionChange): Promise<void> {
+  async #storeVerdict(record: FoundPromotion): Promise<void> {
     const { meta } = this.#core;
+    const { id, successor_id: successorId, revision } = record;
+    const verdict = verdictOn(record, meta.closure);
+    const promotion = { id, successorId, revision, verdict, closing: meta.closure?.number ?? 0 };
+    const change = { type: "promotion", promotion } as const;
     const outcome = await meta.propose({ type: "backup", ifStep: 0, change });
     // A deputy may not have applied the change yet.
     if (outcome.type !== "changed" || !(await meta.confirm())) {
-      throw new Error("shard 0 has not noted the look at the target");
+      throw new Error("shard 0 has not noted the promotion");
+    }
+    if (verdict !== "settled") {
+      const result = verdict === "replaced" ? "closes" : "stays open: the record lacks its key";
+      this.#warn(`the standby ${successorId} has been promoted. This cluster ${result}`);
     }
   }
 
@@ -270,7 +215,7 @@ export class PromotionChecker {
       return;
     }
     const { chain, applied, revision = 0, pointMs, seenMs } = mark.standby;
-    const ageMs = Math.max(1, Math.floor(env.wallClock()) - seenMs);
+    const ageMs = env.wallClock() - seenMs;
     const retry =
       this.#ownRecord.run === mark.run ? this.#ownRecord : { dueMs: -Infinity, pauseMs: 0 };
     if (ageMs > ownRecordMs.max || env.clock() < retry.dueMs) {
@@ -278,11 +223,10 @@ export class PromotionChecker {
     }
     const pauseMs = Math.min(ownRecordMs.pauseMax, Math.max(retryMs, 1.1 * retry.pauseMs));
     this.#ownRecord = { run: mark.run, dueMs: env.clock() + pauseMs, pauseMs };
-    const names = { id: mark.run, successor_id: map.clusterId, closing: 0 };
-    const facts = { ...names, late_ms: ageMs, chain, applied, revision, pointMs };
-    if (await this.#options.store.storeUnlessKnown(facts, work)) {
-      this.#ownRecord.dueMs = Infinity;
-    }
+    const names = { id: mark.run, successor_id: map.clusterId, closing: failover };
+    const facts = { ...names, chain, applied, revision, pointMs };
+    await this.#options.store.storeUnlessKnown(facts, work);
+    this.#ownRecord.dueMs = Infinity;
   }
 
   #warn(detail: string): void {
@@ -295,6 +239,11 @@ export class PromotionChecker {
   }
 }
 
-function promotedText({ successor_id: id }: FoundPromotion): string {
-  return `the standby ${id} of this cluster has been promoted`;
+function verdictOn(record: FoundPromotion, closure: Closure | null): KnownPromotion["verdict"] {
+  // A source that does not know of its own switchover runs from an older copy of its data.
+  const isKnownSwitchover = record.closing > 0 && record.closing <= (closure?.number ?? 0);
+  if (isKnownSwitchover || (closure?.standbyId === record.successor_id && isShut(closure))) {
+    return "settled";
+  }
+  return record.isProven ? "replaced" : "reported";
 }

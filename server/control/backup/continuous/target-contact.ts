@@ -24,7 +24,7 @@ const staleMs = 5000;
 
 /**
  * Tracks when the cluster last reached its target, and makes clients wait after an absence. The
- * time is kept in memory and passed between nodes, so only a restart of all nodes loses it.
+ * writer passes that time on to the other nodes.
  */
 export class TargetContact {
   readonly #core: NodeCore;
@@ -78,7 +78,6 @@ export class TargetContact {
 
   /** Adopts the writer's time of the last contact. A writer of release 0.5.0 reports none. */
   adopt(report: ContactReport | undefined, askedMs: number): void {
-    // A writer that is still checking may need this node's time, so it is not overwritten yet.
     if (report?.isChecking !== true) {
       this.#contactMs = askedMs - (report?.contactAgeMs ?? Infinity);
       this.admitClients();

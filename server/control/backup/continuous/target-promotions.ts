@@ -1,15 +1,9 @@
 import type { BackupKey } from "../../../../storage/backup/files/encryption.ts";
+import { BackupError, isRefusedFile } from "../../../../storage/backup/targets/backup-error.ts";
 import {
-  BackupError,
-  isRefusedFile,
-  refusedFileOrThrow,
-} from "../../../../storage/backup/targets/backup-error.ts";
-import {
-  type BranchSignOfLife,
   type PromotionFacts,
   promotionFile,
   type PromotionRecord,
-  readLastSigns,
   readPromotion,
   sourceIn,
   writePromotion,
@@ -22,8 +16,8 @@ export type FoundPromotion = PromotionRecord & { readonly isProven: boolean };
 
 /**
  * Reads and writes promotion records in the backup target (a directory or bucket). When a standby
- * is promoted, it leaves such a record for its source cluster. A source that was unreachable finds
- * the record when it returns, and closes itself, so that the two do not both accept writes.
+ * is promoted, it leaves such a record for its source cluster. The source closes when it finds the
+ * record, so that the two do not both accept writes.
  */
 export class TargetPromotions {
   readonly #target: Target;
@@ -58,29 +52,18 @@ export class TargetPromotions {
     }
   }
 
-  /** Resolves to this cluster's last heartbeat in each backup chain. Empty if access is denied. */
-  async readLastSigns({ signal }: Work): Promise<readonly BranchSignOfLife[]> {
-    const options = { keys: this.#key ? [this.#key] : [], signal };
-    const signs = await readLastSigns(this.#target, this.#clusterId, options).catch(
-      refusedFileOrThrow,
-    );
-    return signs instanceof BackupError ? [] : signs;
-  }
-
   /**
    * Stores the record of this cluster's own promotion, unless the target already has it, or has one
-   * for a later state of the source. Resolves to false if the target has no chain of the source.
+   * for a later state of the source.
    */
-  async storeUnlessKnown(facts: PromotionFacts, work: Work): Promise<boolean> {
+  async storeUnlessKnown(facts: PromotionFacts, work: Work): Promise<void> {
     const found = await this.read(work, () => {}, sourceIn(facts.chain).cluster);
     const isLater =
       found !== null && (found.revision - facts.revision || found.state.at_ms - facts.pointMs) > 0;
-    // A repeated switchover (`closing > 0`) has a new id, but the same successor and revision.
+    // A repeated command has a new id, but the same successor and revision.
     const isSame = found?.successor_id === facts.successor_id && found.revision === facts.revision;
-    if (isLater || found?.id === facts.id || (isSame && found.closing > 0)) {
-      return true;
+    if (!isLater && !isSame && found?.id !== facts.id) {
+      await writePromotion(this.#target, facts, { key: this.#key, signal: work.signal });
     }
-    const options = { key: this.#key, signal: work.signal };
-    return (await writePromotion(this.#target, facts, options)) !== null;
   }
 }
