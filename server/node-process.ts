@@ -1,6 +1,7 @@
 import type { Activity } from "../cluster/daemon/service-manager.ts";
 import type { PeerCredentials } from "../cluster/transport/credentials.ts";
 import type { NodeId } from "../cluster/types.ts";
+import { LostFile } from "../storage/directory/lost-file.ts";
 import { DamagedRead } from "../storage/disk/lost-ranges.ts";
 import { schemeOf } from "./base/config/access.ts";
 import { openCertificates, watchCertificates } from "./base/config/certificates.ts";
@@ -155,6 +156,7 @@ export class NodeProcess {
 
   async #start(startedMs: number, startup: StartupReporter): Promise<void> {
     const { config, certificates, transport, cluster, metrics, recorder } = this.#wired;
+    this.#wired.directory.guard.start((path) => this.#stopWithout(path));
     // HTTP starts first, so that health probes get an answer at once. Other requests fail with the
     // error `starting` until this node knows the cluster map.
     await this.#http.start(() => startup.stop());
@@ -169,6 +171,14 @@ export class NodeProcess {
       this.#hasEntered = true;
       recorder.started({ http: this.url, peer: peerAddressOf(this.#wired) });
     }
+  }
+
+  #stopWithout(path: string): void {
+    const { config, directory, onFatal } = this.#wired;
+    // Somebody who stops a node and deletes its directory wants that directory gone.
+    onFatal(
+      this.#stopped === null ? directory.guard.rescue(path) : new LostFile(path, config.data, true),
+    );
   }
 
   #tick(): void {

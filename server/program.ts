@@ -10,6 +10,7 @@ import {
 import { handleSignals } from "../cluster/daemon/signals.ts";
 import { NodeId } from "../cluster/types.ts";
 import { parseTarget } from "../storage/backup/targets/open-target.ts";
+import { LostFile } from "../storage/directory/lost-file.ts";
 import { removalMarkOf } from "../storage/directory/process-directories.ts";
 import { budgetsOf, memoryWarning } from "./base/config/budgets.ts";
 import { type Config, type ConfigReading, readConfig } from "./base/config/config.ts";
@@ -230,7 +231,8 @@ class Program {
           this.#die(named, "the shared port could not be opened", isLasting(error, config));
         }
         const what = "the node can no longer keep its promises and stops";
-        onFatal(error, what, error instanceof MembershipRefusal);
+        const isFinal = error instanceof LostFile && error.isFinal;
+        onFatal(error, what, isFinal || error instanceof MembershipRefusal);
       },
     }).catch((error: unknown) =>
       onFatal(explained(error, config), "the node could not start", isLasting(error, config)),

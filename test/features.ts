@@ -18,7 +18,7 @@ export const features: Readonly<Record<string, Feature>> = {
   },
   durability: {
     pattern:
-      /power-loss|crash|corruption|damage|bit-flips|disk|journal|data-directory|wrong-rows|level-|split-keys/,
+      /power-loss|crash|corruption|damage|bit-flips|disk|journal|data-directory|deleted-files|wrong-rows|level-|split-keys/,
     gate: [
       "storage/power-loss",
       "storage/crash-points",

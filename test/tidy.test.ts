@@ -29,6 +29,7 @@ const timerFiles: Readonly<Record<string, string>> = {
   "storage/directory/watermarks.ts": "many frames are noted with one write",
   "storage/directory/terms-file.ts": "many elections are noted with one write",
   "storage/directory/file-turn-marker.ts": "many turns are noted with one write",
+  "storage/directory/file-guard.ts": "no write fails when its file is deleted",
   "cluster/daemon/line-output.ts": "tries again when a slow reader may have room",
   "cluster/daemon/service-manager.ts": "looks at the state that systemd shows",
   "server/base/runtime/timers.ts": "the timers that a server hands to whoever has deadlines",

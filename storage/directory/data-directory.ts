@@ -6,9 +6,11 @@ import { storeFailure } from "../disk/failure.ts";
 import type { LevelDatabase } from "../disk/level-database.ts";
 import type { StoreDamage } from "../leveldb/store-damage.ts";
 import type { TableVerifier } from "../leveldb/table-verifier.ts";
+import { PayloadFolder } from "../payloads/payload-folder.ts";
 import type { PayloadStore } from "../payloads/payload-store.ts";
 import type { DataDirectoryOptions } from "./directory-options.ts";
-import { DiskSpace } from "./disk-space.ts";
+import { DiskSpace, measureSpace } from "./disk-space.ts";
+import { FileGuard } from "./file-guard.ts";
 import { FileTurnMarker } from "./file-turn-marker.ts";
 import {
   type Identity,
@@ -58,6 +60,7 @@ export class DataDirectory {
   readonly terms: TermsFile;
   readonly damage: StoreDamage;
   readonly verifier: TableVerifier;
+  readonly guard: FileGuard;
   readonly space: DiskSpace;
   readonly #path: string;
   #identity: StoredIdentity;
@@ -71,10 +74,11 @@ export class DataDirectory {
     payloads: PayloadStore,
     turnMarker: FileTurnMarker,
     { watermarks, terms }: Pick<DataDirectory, "watermarks" | "terms">,
-    { damage, verifier }: Pick<DataDirectory, "damage" | "verifier">,
+    { damage, verifier, guard }: Pick<DataDirectory, "damage" | "verifier" | "guard">,
     space: DiskSpace,
   ) {
     this.verifier = verifier;
+    this.guard = guard;
     this.space = space;
     this.#path = path;
     this.#identity = identity;
@@ -133,11 +137,15 @@ export class DataDirectory {
       }
       await dropJournal(state);
       const levels = { state, log };
-      const payloads = await openPayloads(options, levels, space, damage);
+      const freeBytes = async (): Promise<number> => (await measureSpace(path)).freeBytes;
+      const files = await PayloadFolder.open(join(path, "payloads"), freeBytes);
+      const payloads = await openPayloads(options, { ...levels, files }, space, damage);
       const turnMarker = await openTurnMarker(path);
       const watermarks = await WatermarkFiles.open(path);
       const past = { watermarks, terms: await TermsFile.open(path) };
-      const checks = { damage, verifier };
+      const { instanceId } = identity;
+      const guard = await FileGuard.open({ path, instanceId, payloads: files, turnMarker, damage });
+      const checks = { damage, verifier, guard };
       return new DataDirectory(path, identity, levels, payloads, turnMarker, past, checks, space);
     } catch (error) {
       await log?.close();
@@ -172,6 +180,7 @@ export class DataDirectory {
 
   /** Closes the store, which unlocks the directory. Can be called more than once. */
   async close(): Promise<void> {
+    this.guard.close();
     await this.#writing;
     await this.payloads.close();
     await this.log.close();

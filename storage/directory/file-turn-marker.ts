@@ -40,6 +40,14 @@ export class FileTurnMarker implements TurnMarker {
     return this.#sequence;
   }
 
+  /** The content that the file has when it is up to date. */
+  get record(): Uint8Array {
+    const record = Buffer.alloc(recordBytes);
+    writeU64(record, 0, this.#sequence);
+    sealInPlace(sealKey, record);
+    return record;
+  }
+
   note(sequence: number): void {
     this.#sequence = sequence;
     this.#planned ??= setTimeout(() => {
@@ -70,10 +78,7 @@ export class FileTurnMarker implements TurnMarker {
     try {
       while (this.#written !== this.#sequence) {
         const sequence = this.#sequence;
-        const record = Buffer.alloc(recordBytes);
-        writeU64(record, 0, sequence);
-        sealInPlace(sealKey, record);
-        await this.#file.write(record, 0, recordBytes, 0);
+        await this.#file.write(this.record, 0, recordBytes, 0);
         this.#written = sequence;
       }
     } catch {

@@ -1,31 +1,28 @@
-import { join } from "node:path";
 import type { Databases } from "../disk/database.ts";
 import { recordKind } from "../disk/keys.ts";
 import type { StoreDamage } from "../leveldb/store-damage.ts";
 import { dropReferences } from "../payloads/back-references.ts";
-import { PayloadFolder } from "../payloads/payload-folder.ts";
+import type { PayloadFolder } from "../payloads/payload-folder.ts";
 import { payloadLimits } from "../payloads/payload-limits.ts";
 import { type PayloadDamage, PayloadStore } from "../payloads/payload-store.ts";
 import type { DataDirectoryOptions } from "./directory-options.ts";
-import { type DiskSpace, measureSpace } from "./disk-space.ts";
+import type { DiskSpace } from "./disk-space.ts";
 
 /** Number of files that are read at the same time, so that the disk is busy during a check. */
 const readsAtOnce = 3;
 
 /**
- * Opens the folder `payloads/`, and verifies all values in it. Adds damaged rows to `damage`, so
+ * Opens the store in `payloads/`, and verifies its values. Adds damaged rows to `damage`, so
  * that the recovery quarantines their replicas. Throws StoreFailure `corrupt` if log entries are
  * damaged that other nodes cannot restore.
  */
 export async function openPayloads(
   options: DataDirectoryOptions,
-  databases: Databases,
+  { files, ...databases }: Databases & { readonly files: PayloadFolder },
   space: DiskSpace,
   damage: StoreDamage,
 ): Promise<PayloadStore> {
-  const { path, progress = { checkedBytes: 0, totalBytes: 0 } } = options;
-  const freeBytes = async (): Promise<number> => (await measureSpace(path)).freeBytes;
-  const files = await PayloadFolder.open(join(path, "payloads"), freeBytes);
+  const { progress = { checkedBytes: 0, totalBytes: 0 } } = options;
   // The collector needs free space for two files. A disk with less than two buffers counts as full.
   const fileBytesMax = Math.min(payloadLimits.fileBytesMax, space.limits.writeBufferBytes);
   const limits = options.payloadLimits ?? { ...payloadLimits, fileBytesMax };

@@ -73,16 +73,10 @@ export class HeldTables {
     if (this.#manifest === null || readSync(this.#manifest.file, probe, 0, 1, this.#end) === 0) {
       return;
     }
-    const { file, path } = this.#manifest;
-    const start = this.#end - (this.#end % logBlockBytes);
-    const { records, end, damagedAt } = readLevelLog(readFrom(file, start), this.#end - start);
-    if (damagedAt !== null) {
-      throw damagedFile(path, `wrong checksum at byte ${start + damagedAt}`);
-    }
-    const edits = records.map((record) => readEdit(record, path));
-    assert(!this.#isApplying, `a record of ${path} was left out`);
+    const { edits, end } = readNewEdits(this.#manifest, this.#end);
+    assert(!this.#isApplying, `a record of ${this.#manifest.path} was left out`);
     this.#isApplying = true;
-    this.#end = start + end;
+    this.#end = end;
     for (const edit of edits) {
       const inputs = inputsOf(edit).flatMap((number) => this.levels.get(number) ?? []);
       inputs.forEach(({ number }) => this.levels.remove(number));
@@ -200,6 +194,19 @@ async function compactionsOf(store: string): Promise<readonly (readonly LiveTabl
 }
 
 const probe = new Uint8Array(1);
+
+/** Reads the records of an open manifest from an offset on, and returns where they end. */
+export function readNewEdits(
+  { file, path }: { readonly file: number; readonly path: string },
+  offset: number,
+): { readonly edits: readonly ManifestEdit[]; readonly end: number } {
+  const start = offset - (offset % logBlockBytes);
+  const { records, end, damagedAt } = readLevelLog(readFrom(file, start), offset - start);
+  if (damagedAt !== null) {
+    throw damagedFile(path, `wrong checksum at byte ${start + damagedAt}`);
+  }
+  return { edits: records.map((record) => readEdit(record, path)), end: start + end };
+}
 
 function readFrom(file: number, start: number): Buffer {
   const blocks: Buffer[] = [];

@@ -12,7 +12,11 @@ const descriptorsMax = 128;
 export class PayloadFolder implements PayloadFiles {
   readonly found: ReadonlyMap<number, number>;
   readonly freeBytes: () => Promise<number>;
-  readonly #path: string;
+  readonly path: string;
+  /** The files that were found or created, and not removed. */
+  readonly kept: Set<number>;
+  /** The files that are open for appends. */
+  readonly growing = new Set<number>();
   /** Descriptors by file, the least recently used first. */
   readonly #descriptors = new Map<number, number>();
   #isMade = false;
@@ -22,8 +26,9 @@ export class PayloadFolder implements PayloadFiles {
     found: ReadonlyMap<number, number>,
     freeBytes: () => Promise<number>,
   ) {
-    this.#path = path;
+    this.path = path;
     this.found = found;
+    this.kept = new Set(found.keys());
     this.freeBytes = freeBytes;
   }
 
@@ -42,26 +47,31 @@ export class PayloadFolder implements PayloadFiles {
   }
 
   nameOf(file: number): string {
-    return join(this.#path, `${String(file).padStart(8, "0")}.payloads`);
+    return join(this.path, `${String(file).padStart(8, "0")}.payloads`);
   }
 
   create(file: number): Promise<OpenFile> {
     const doing = `writing ${this.nameOf(file)}`;
     return attempt(doing, async () => {
-      if (!this.#isMade) {
-        await mkdir(this.#path, { recursive: true });
-        await syncFolder(dirname(this.#path));
+      // A clean-up of empty folders may have deleted it.
+      if ((await mkdir(this.path, { recursive: true })) !== undefined || !this.#isMade) {
+        await syncFolder(dirname(this.path));
         this.#isMade = true;
       }
       const handle = await open(this.nameOf(file), "wx");
-      await syncFolder(this.#path).catch(async (error: unknown) => {
+      await syncFolder(this.path).catch(async (error: unknown) => {
         await handle.close();
         throw error;
       });
+      this.kept.add(file);
+      this.growing.add(file);
       return {
         append: (chunks) => attempt(doing, () => writeAll(handle, chunks)),
         sync: () => attempt(doing, () => handle.datasync()),
-        close: () => attempt(doing, () => handle.close()),
+        close: () => {
+          this.growing.delete(file);
+          return attempt(doing, () => handle.close());
+        },
       };
     });
   }
@@ -106,6 +116,7 @@ export class PayloadFolder implements PayloadFiles {
   remove(file: number): Promise<void> {
     return attempt(`deleting ${this.nameOf(file)}`, async () => {
       this.#release(file);
+      this.kept.delete(file);
       await unlink(this.nameOf(file)).catch(nullIfLost);
     });
   }

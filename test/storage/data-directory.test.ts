@@ -1,17 +1,26 @@
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
+import { randomBytes } from "node:crypto";
 import { once } from "node:events";
 import { chmod, mkdir, readdir, readFile, rename, rm, truncate, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import type { TestContext } from "node:test";
 import { test } from "node:test";
 import { newestFeatureLevel } from "../../cluster/feature-level.ts";
-import { NodeId } from "../../cluster/types.ts";
-import { crc32c } from "../../storage/disk/checksum.ts";
+import { NodeId, ShardId } from "../../cluster/types.ts";
+import { crc32c, sealRecord } from "../../storage/disk/checksum.ts";
 import type { DataDirectoryOptions } from "../../storage/directory/directory-options.ts";
 import { DataDirectory } from "../../storage/directory/data-directory.ts";
 import type { StoreFailureCode } from "../../storage/disk/failure.ts";
 import { StoreFailure } from "../../storage/disk/failure.ts";
+import {
+  Generation,
+  stateKey,
+  statePrefix,
+  statePrefixBytes,
+  userKeysTable,
+} from "../../storage/disk/keys.ts";
+import { payloadLimits } from "../../storage/payloads/payload-limits.ts";
 import { DatabaseLogStore } from "../../storage/log/database-log-store.ts";
 import { Actor, dump } from "./actor.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
@@ -39,6 +48,32 @@ test("a directory keeps its node, its instance and its cluster, and each opening
   await second.remember({ accepted: null });
   assert.equal(second.identity.accepted, null);
   await second.close();
+});
+
+test("the guard of the files takes no deletion by LevelDB or by the collector for a loss", async (context) => {
+  const limits = { ...payloadLimits, fileBytesMax: 64 * 1024 };
+  const options = { ...(await optionsFor(context)), writeBufferBytes: 128 * 1024 };
+  const directory = await DataDirectory.open({ ...options, payloadLimits: limits });
+  const lost: string[] = [];
+  directory.guard.start((path) => lost.push(path));
+  const prefix = statePrefix(ShardId(1), Generation(1));
+  for (let round = 0; round < 300; round++) {
+    const batch = directory.database.batch();
+    for (let at = 0; at < 20; at++) {
+      const key = stateKey(prefix, userKeysTable, Buffer.from(`${(round * at) % 200}`));
+      batch.put(key, sealRecord(key, randomBytes(at === 0 ? 10_000 : 1500), statePrefixBytes));
+    }
+    await batch.write(false);
+    directory.verifier.tick();
+    directory.guard.check();
+    if (round % 50 === 49) {
+      await directory.payloads.collect();
+    }
+  }
+  const names = await readdir(join(options.path, "payloads"));
+  await directory.close();
+  assert.ok(names.length > 0 && !names.includes("00000001.payloads"), "files were collected");
+  assert.deepEqual(lost, []);
 });
 
 test("a directory records its format and its feature level", async (context) => {

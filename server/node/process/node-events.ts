@@ -26,6 +26,8 @@ export function telemetryEventsOf(
   };
   return {
     onFatal: (error) => {
+      // A write fails if it needs a new file in a folder that is gone.
+      parts.directory.guard.check();
       groups.onFatal(error);
       built().observation.failed(error);
       parts.onFatal(error);
