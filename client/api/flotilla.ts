@@ -39,6 +39,7 @@ import {
   checkName,
   checkOperations,
   checkOptions,
+  checkQueue,
   checkRun,
   checkTransaction,
   checkWatchOptions,
@@ -115,7 +116,8 @@ export class FlotillaClient implements AsyncDisposable {
 
   /**
    * Returns a view of the keys, locks, queues and TTL groups whose names begin with `prefix`. Its
-   * methods take and return names without the prefix. It ends when this client is closed.
+   * methods take and return names without the prefix, which must end with a separator. It ends when
+   * this client is closed.
    */
   within(prefix: string): View {
     return new PrefixView(this, this.#caller, prefix);
@@ -359,8 +361,8 @@ export class FlotillaClient implements AsyncDisposable {
   }
 
   /**
-   * Adds a job to the end of a queue. All keys with the same prefix form a queue. Returns the key
-   * of the new job. Calls with the same `idempotencyKey` add only one job.
+   * Adds a job to the end of a queue. A queue is all keys with a prefix that ends with a separator.
+   * Returns the key of the new job. Calls with the same `idempotencyKey` add only one job.
    */
   async enqueue(
     prefix: string,
@@ -368,7 +370,7 @@ export class FlotillaClient implements AsyncDisposable {
     given: PutOptions = {},
   ): Promise<string> {
     const options = checkOptions("enqueue", given);
-    checkName("the prefix of a queue", prefix);
+    checkQueue(prefix);
     return enqueue(this.#caller, prefix, value, options);
   }
 
@@ -380,7 +382,7 @@ export class FlotillaClient implements AsyncDisposable {
    *     await using job = await client.take("{mail}jobs/", { ttl: "1m" });
    */
   async take(prefix: string, options: TakeOptions = {}): Promise<Job> {
-    checkName("the prefix of a queue", prefix);
+    checkQueue(prefix);
     return take(this.#caller, prefix, checkOptions("take", options));
   }
 
@@ -395,14 +397,14 @@ export class FlotillaClient implements AsyncDisposable {
     options: WorkOptions,
     run: (job: Job) => Promise<void>,
   ): Promise<void> {
-    checkName("the prefix of a queue", prefix);
+    checkQueue(prefix);
     checkRun(run);
     return work(this.#caller, prefix, checkOptions("work", options), run);
   }
 
   /** Counts the jobs of a queue that are waiting, delayed and taken. */
   async queue(prefix: string, options: CallOptions = {}): Promise<QueueCounts> {
-    checkName("the prefix of a queue", prefix);
+    checkQueue(prefix);
     return countJobs(this.#caller, prefix, checkOptions("queue", options));
   }
 
@@ -416,9 +418,13 @@ export class FlotillaClient implements AsyncDisposable {
     );
   }
 
-  /** Moves dead letters or other jobs to a queue, with fresh attempts. Returns their number. */
+  /**
+   * Moves dead letters or other jobs to a queue, with fresh attempts. Returns their number. If
+   * `from` has no final separator, only `key` moves, or the jobs that `enqueue` has added there.
+   */
   async requeue(from: string, to: string, options: RequeueOptions = {}): Promise<number> {
-    [from, to].forEach((prefix) => checkName("the prefix of a queue", prefix));
+    checkName("the prefix of a queue", from);
+    checkQueue(to);
     const checked = checkOptions("requeue", options, from);
     // A key that is undefined by mistake must not move all jobs.
     if ("key" in checked) {

@@ -14,7 +14,6 @@ import type {
 import { PrefixScope, wholeEntry } from "../base/prefix-scope.ts";
 import type { Duration } from "../base/time.ts";
 import { decodeUtf8, Entry, type Key, type Value } from "../base/values.ts";
-import { checkSeparator } from "../base/warnings.ts";
 import type { WatchEvent } from "../calls/keys/watch.ts";
 import type { Download, DownloadOptions } from "../calls/large/download.ts";
 import type { StreamedValue } from "../calls/large/source.ts";
@@ -25,6 +24,7 @@ import {
   checkRun,
   checkTransaction,
   checkWatchOptions,
+  lacksSeparator,
 } from "../calls/shared/checks.ts";
 import type * as calls from "../calls/shared/options.ts";
 import type { LockOptions, MirrorOptions, WatchOptions } from "../calls/shared/options.ts";
@@ -61,7 +61,11 @@ export class PrefixView {
     if (/^[^{]*\{(\}|[^}]*$)/.test(checkName("the prefix of a view", prefix))) {
       throw new TypeError(`the first "{" in the prefix ${prefix} must begin a whole {tag}`);
     }
-    checkSeparator(caller, prefix);
+    if (lacksSeparator(prefix)) {
+      throw new TypeError(
+        `the view "${prefix}" would include the keys of "${prefix}0": end it with a separator, as in "${prefix}/"`,
+      );
+    }
     this.#client = client;
     this.#caller = caller;
     this.#scope = new PrefixScope(prefix);

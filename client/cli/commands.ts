@@ -273,7 +273,7 @@ const coordinationCommands: readonly CommandDescription[] = [
       "--job-timeout <duration>": "end a command after this time; its job has then failed",
       "--count <n>": "stop after this number of jobs are done or dead letters",
       "--until-empty": "stop when no job is waiting or running",
-      "--yes": "do not ask about a prefix without a final separator",
+      "--yes": "has no effect",
       ...graceOption,
     },
     examples: [

@@ -123,7 +123,7 @@ describe("A lost connection", { concurrency: true }, () => {
     await using client = new Flotilla({ endpoints: node.url });
     const stop = new AbortController();
     const onConnection = ({ isConnected }: { isConnected: boolean }) => stop.abort(isConnected);
-    const taking = client.take("q", { signal: stop.signal, onConnection });
+    const taking = client.take("q/", { signal: stop.signal, onConnection });
     await assert.rejects(taking, (isConnected) => isConnected === false);
   });
 
@@ -220,6 +220,6 @@ test("A worker that is told to stop does not hide an unfinished job", async (con
   const node = await startScriptedNode(context, taken, breaksOff);
   await using client = new Flotilla({ endpoints: node.url, timeout: "1s" });
   const stop = new AbortController();
-  const working = client.work("q", { ttl: "1h", signal: stop.signal }, async () => stop.abort());
+  const working = client.work("q/", { ttl: "1h", signal: stop.signal }, async () => stop.abort());
   await assert.rejects(working, { name: "OutcomeUnknownError" });
 });

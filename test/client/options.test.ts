@@ -72,15 +72,13 @@ test("An option that a method cannot honour warns once, and the call works", asy
     [/lock ignores.*"timeout".*"wait"/, () => view.lock("a", { timeout: 5 } as never)],
     [/get ignores.*"ttl"/, () => client.get("a", { ttl: 5 } as never)],
     [/cas ignores.*"ifRevision"/, () => view.cas("a", "1", "", { ifRevision: "2" } as never)],
-    [/enqueue ignores.*"previous"/, () => view.enqueue("a", "", { previous: true })],
+    [/enqueue ignores.*"previous"/, () => view.enqueue("a/", "", { previous: true })],
     [/backup ignores.*"timeout"/, () => client.backup({ timeout: 5 } as never)],
     [/empty list/, () => client.watch({ key: [] })],
     [/^$/, () => view.watch({ prefix: "a" })],
     [/^$/, () => view.watch()],
     [/^$/, () => view.update("a", () => "", { ttl: 5, timeout: "9s", largeBytesMax: 1 })],
     [/^$/, () => view.deletePrefix("", { timeout: "9s", onDeleted() {} })],
-    [/"tenant1".*"tenant1\/"/, () => client.within("tenant1")],
-    [/"a\/é"/, () => view.within("é")],
     [/^$/, () => ["a:", "{a}", "a_", ""].map((prefix) => client.within(prefix))],
   ];
   for (const [expected, call] of calls) {

@@ -73,6 +73,13 @@ const onKey = (make: (names: Names) => Sent, need = own): Case =>
     return make(names);
   });
 
+/** A case of a queue that has a free job. */
+const onQueue = (make: (names: Names) => Sent): Case =>
+  own(async (names) => {
+    await names.before(`PUT /v1/kv/${names.own}/1`, "1");
+    return make(names);
+  });
+
 /** A case of a lock that is held. */
 const onLock = (make: (names: Names, token: string) => Sent, status?: number): Case =>
   own(
@@ -196,8 +203,8 @@ const coordination: Record<string, readonly Case[]> = {
     some(({ wide }) => [`PUT /v1/queues/${wide}/`, "job"]),
   ],
   takeKey: [
-    onKey(({ own }) => [`POST /v1/queues/${own}?wait=50s`]),
-    onKey(({ own }) => [`POST /v1/queues/${own}`, "", once(own)]),
+    onQueue(({ own }) => [`POST /v1/queues/${own}/?wait=50s`]),
+    onQueue(({ own }) => [`POST /v1/queues/${own}/`, "", once(own)]),
     ...["", "?wait=50s", "?count=3"].map(onWideQueue),
     // Nobody knows whether this queue is empty.
     all(({ wide }) => [`POST /v1/queues/${wide}/`]),

@@ -63,7 +63,8 @@ for (const name of ["nginx", "haproxy"] as const) {
       assert.equal((await fetch(`${url}/flotilla`)).url, `${url}/flotilla/`);
 
       const headers = { "x-forwarded-for": "192.0.2.1" };
-      const taking = get(`${url}/v1/queues/k`, {
+      await server.request({ method: "PUT", url: "/v1/kv/q/1", payload: "job" });
+      const taking = get(`${url}/v1/queues/q/`, {
         method: "POST",
         localAddress: "127.0.0.2",
         headers,

@@ -257,10 +257,6 @@ test("A job", { concurrency: true }, async (context) => {
       assert.match(stderr, /all\/quits does not count as done/);
       assert.deepEqual([code, await jobsOf("all/")], [143, ["waiting 0"]]);
     },
-    async "of the command is added with a warning if its prefix has no separator"() {
-      const { code, stderr } = await shell.run("flotilla enqueue mail x");
-      assert.deepEqual([code, /separator, as in mail\//.test(stderr)], [0, true]);
-    },
   };
   await Promise.all(Object.entries(cases).map(([name, run]) => context.test(name, run)));
 });

@@ -116,27 +116,18 @@ test("Workers", async (context) => {
     assert.deepEqual(await jobsOf("term/"), [[0, undefined]]);
   });
 
-  await context.test("of the command warn about a prefix without a separator", async () => {
+  await context.test("of the command refuse a queue without a separator", async () => {
     await client.put("mailbox/ada", "letter");
-    for (const option of ["--backoff 1s", "--concurrency 2"]) {
-      assert.equal((await lines(`flotilla work mail ${option} -- cat`)).code, 2);
+    for (const words of ["work mail -- cat", "enqueue mail x", "queue mail", "requeue a/ mail"]) {
+      const { code, stderr } = await lines(`flotilla ${words}`);
+      assert.deepEqual([code, /separator, as in "mail\/"/.test(stderr)], [2, true], words);
     }
-    const { stdout, stderr } = await lines("flotilla work mail --count 1 -- cat");
-    assert.equal(stdout, "letter");
-    assert.match(stderr, /^flotilla: the queue mail includes .*\n1 job done\n$/);
-  });
-
-  const skip = process.platform !== "linux" && "needs `script` of util-linux";
-  await context.test("of the command ask about it at a terminal", { skip }, async () => {
-    await client.put("mailbox/ada", "letter");
-    const answer = (key: string) =>
-      lines(
-        ": > screen",
-        `(timeout 60 sh -c 'until grep -q Yes screen; do sleep 0.05; done'; printf ${key}) | script -qfec 'stty cols 200 rows 50; flotilla work mail --count 1 -- cat' screen`,
-      );
-    assert.equal((await answer("n")).code, 1);
-    assert.notEqual(await client.get("mailbox/ada"), null);
-    assert.equal((await answer("y")).code, 0);
-    assert.equal(await client.get("mailbox/ada"), null);
+    await client.put("mail001790000000000-000000-5f0c2a9e", "old job");
+    const { stdout } = await lines(
+      "flotilla requeue mail mail/ >&2",
+      "flotilla work mail/ --until-empty -- cat",
+    );
+    assert.equal(stdout, "old job");
+    assert.equal((await client.get("mailbox/ada"))?.text(), "letter");
   });
 });

@@ -8,4 +8,6 @@ export interface KnownBreak {
 }
 
 /** The breaks since the previous release. Empty this list when a release is recorded. */
-export const knownBreaks: readonly KnownBreak[] = [];
+export const knownBreaks: readonly KnownBreak[] = [
+  { difference: /^DELETE \/v1\/queues\S* request: \?token/, changelog: "A finish without a token" },
+];

@@ -104,7 +104,7 @@ describe("with access control", () => {
       { url: "/v1/watch?prefix=app/&timeout=1ms" },
       { url: "/v1/watch?key=app/a&prefix=app/b&timeout=1ms" },
       { method: "DELETE", url: "/v1/kv?prefix=app/" },
-      { method: "POST", url: "/v1/queues/app/jobs" },
+      { method: "POST", url: "/v1/queues/app/jobs/" },
     ] as const;
     const outside = [
       { url: "/v1/kv" },
@@ -121,9 +121,9 @@ describe("with access control", () => {
       { url: "/v1/watch?key=other&timeout=1ms" },
       { method: "DELETE", url: "/v1/kv?prefix=app" },
       { method: "DELETE", url: "/v1/kv?prefix=other" },
-      { method: "POST", url: "/v1/queues/app" },
+      { method: "POST", url: "/v1/queues/app-" },
       { method: "POST", url: "/v1/queues/app/jobs/?attempts=1&failed=other/" },
-      { method: "POST", url: "/v1/queues/other?wait=10s" },
+      { method: "POST", url: "/v1/queues/other/?wait=10s" },
     ] as const;
     for (const each of inside) {
       const answer = await request("ann", each);
@@ -141,7 +141,7 @@ describe("with access control", () => {
       [{ url: "/v1/watch?prefix=app/&timeout=1ms" }, ["watch", "read"]],
       [{ url: "/v1/watch?key=app/a&prefix=app/b&timeout=1ms" }, ["watch", "read"]],
       [{ url: "/v1/watch?key=app/a&timeout=1ms" }, ["read"]],
-      [{ method: "POST", url: "/v1/queues/app/jobs" }, ["read", "lock"]],
+      [{ method: "POST", url: "/v1/queues/app/jobs/" }, ["read", "lock"]],
       [{ url: "/v1/queues/app/jobs/" }, ["read", "lock"]],
       [
         { method: "POST", url: "/v1/queues/app/jobs/?attempts=1&failed=app/failed/" },
@@ -229,7 +229,7 @@ describe("with access control", () => {
       await post("ann", "/v1/locks/{a}lock", { owner: "ann", ttl: "1s" }),
       await request("ann", { url: "/v1/locks/{a}lock" }),
       await request("ann", { url: "/v1/locks" }),
-      await request("ann", { method: "DELETE", url: "/v1/queues/{a}lock?owner=ann" }),
+      await request("ann", { method: "DELETE", url: "/v1/queues/{a}lock?token=1" }),
       await request("ann", {
         method: "POST",
         url: "/v1/txn",
@@ -239,7 +239,7 @@ describe("with access control", () => {
     ];
     assert.deepEqual(
       answers.map(({ statusCode }) => statusCode),
-      [412, 403, 403, 403, 403, 412],
+      [412, 403, 403, 403, 412, 412],
     );
     for (const { payload } of answers) {
       assert.ok(!payload.includes("secret"), payload);

@@ -92,7 +92,7 @@ describe("an open request ends when its client loses the right to it", () => {
       });
       const waits = [
         fetch(`${url}/v1/kv/later?wait=30s&timeout=30s`, { headers }),
-        fetch(`${url}/v1/queues/jobs?wait=30s`, { headers, method: "POST" }),
+        fetch(`${url}/v1/queues/jobs/?wait=30s`, { headers, method: "POST" }),
         fetch(`${url}/v1/locks/busy?wait=30s`, {
           headers: { ...headers, "content-type": "application/json" },
           method: "POST",

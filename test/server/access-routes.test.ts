@@ -130,8 +130,8 @@ describe("the access rule of every route", () => {
       // A restore needs a binary body and a meta shard. Here it can only get past the gate.
       const isDone = answer.statusCode >= 200 && answer.statusCode < 300;
       const isPastGate = answer.statusCode === 400 || answer.statusCode === 409;
-      // The example of a failed job has the token of no claim.
-      const isLost = route.startsWith("patch /v1/queues") && answer.statusCode === 412;
+      // The example of a failed or finished job has the token of no claim.
+      const isLost = /^(patch|delete) \/v1\/queues/.test(route) && answer.statusCode === 412;
       assert.ok(path.startsWith("/v1/restores") ? isPastGate : isDone || isLost, where);
     }
   });

@@ -80,7 +80,7 @@ describe("a combined request", () => {
     const { server, post, send, reported } = await start(context);
     await send(...[1, 2, 3].map((at) => part("PUT", `/v1/kv/{q}/${at}`, {}, "job")));
     const taken = await server.request({ method: "POST", url: "/v1/queues/{q}/?count=3&owner=w" });
-    const [first, second] = taken.json().items;
+    const [first, second, third] = taken.json().items;
     const commands: string[] = [];
     server.service.intercept = (_context, { type }) => void commands.push(type);
     const path = `/v1/queues/${first.key}?token=${first.token}`;
@@ -89,7 +89,7 @@ describe("a combined request", () => {
     assert.deepEqual((await send(finish, late)).map(codeOf), [200, "lock_lost"]);
     assert.deepEqual(commands, ["batch"]);
     assert.equal(reported.filter(({ route }) => route === "/v1/queues/*").length, 3);
-    const again = await send(finish, part("DELETE", "/v1/queues/{q}/3?owner=w"));
+    const again = await send(finish, part("DELETE", `/v1/queues/{q}/3?token=${third.token}`));
     assert.deepEqual(again.map(codeOf), [200, 200]);
     assert.equal(again[0]?.header("flotilla-replayed"), "true");
     assert.equal((await post(part("POST", "/v1/queues/{q}/"))).statusCode, 400);

@@ -80,11 +80,12 @@ for (const [name, budgetOf] of Object.entries(limitsOf)) {
       ["PUT", "/v1/kv/jobs/1", "x".repeat(10_000)],
       ["GET", "/v1/kv/jobs/1"],
       ["POST", "/v1/queues/jobs/?wait=1s&owner=me"],
-      ["DELETE", "/v1/queues/jobs/1?owner=me"],
     ];
     for (const sent of short) {
       assert.ok((await send(...sent)).status < 300, sent.join(" "));
     }
+    const { holder } = (await server.request({ url: "/v1/locks/jobs/1" })).json();
+    assert.equal((await send("DELETE", `/v1/queues/jobs/1?token=${holder.token}`)).status, 200);
     await settled();
     assert.equal(load().watchers, fitting);
     await server.close();

@@ -45,7 +45,7 @@ test("a part of a combined request can delete such a key", async (context) => {
 
 test("a job with such a key can be finished", async (context) => {
   const { server } = await lowered(context);
-  const { key, token } = (await server.request({ method: "POST", url: "/v1/queues/p/k" })).json();
+  const { key, token } = (await server.request({ method: "POST", url: "/v1/queues/p/" })).json();
   const url = `/v1/queues/${key}?token=${token}`;
   assert.equal((await server.request({ method: "DELETE", url })).json().deleted, true);
 });

@@ -42,7 +42,7 @@ describe("several keys in one request", () => {
       [keys, () => send("GET", "/v1/kv?prefix=s/", { accept: "application/x-ndjson" })],
       [["s/1"], () => send("PUT", "/v1/kv/s/1", { "if-none-match": "*" })],
       [["s/1"], () => send("GET", "/v1/kv/s/1", { "if-match": '"999999"' })],
-      [["s/1"], () => send("POST", "/v1/queues/s/1")],
+      [["t/1"], () => send("PUT", "/v1/kv/t/1").then(() => send("POST", "/v1/queues/t/"))],
       [["s/2"], () => post("/v1/locks/s/2", { owner: "a", ttl: "1m" })],
       [keys, () => send("DELETE", "/v1/kv?prefix=s/")],
     ] as const;

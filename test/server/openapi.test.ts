@@ -147,7 +147,7 @@ describe("the API's description", () => {
     // example know the token of a claim.
     const all = operations().filter(
       ({ path, operation }) =>
-        !path.startsWith("/v1/restores") && !operation.operationId.startsWith("failJob"),
+        !path.startsWith("/v1/restores") && !/^(failJob|finishKey)/.test(operation.operationId),
     );
     for (const { path, method, operation } of all) {
       const request = defaultRequest(path, method, operation);

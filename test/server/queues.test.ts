@@ -126,14 +126,40 @@ describe("Queues over HTTP", () => {
     assert.equal((await take()).json<Job>().key, key);
   });
 
-  test("a claim lasts a minute by default, and without a token only its owner finishes it", async () => {
+  test("a claim lasts a minute by default, and only its token finishes it", async () => {
     await put("{q}/1");
-    await take("owner=w1");
+    const job = (await take("owner=w1")).json<Job>();
     server.service.advance(59_000);
-    const finishAs = (owner: string) =>
-      server.request({ method: "DELETE", url: `/v1/queues/%7Bq%7D/1?owner=${owner}` });
-    assert.equal((await finishAs("w2")).statusCode, 412);
-    assert.equal((await finishAs("w1")).json()["deleted"], true);
+    const url = "/v1/queues/%7Bq%7D/1?owner=w1";
+    const refusal = await server.request({ method: "DELETE", url });
+    assert.equal(refusal.statusCode, 400);
+    assert.match(refusal.json()["detail"], /\?token=/);
+    assert.equal((await finish(job)).json()["deleted"], true);
+  });
+
+  test("no request takes a name without a final separator for a queue", async () => {
+    await put("mailbox/ada");
+    for (const [method, query, payload] of [
+      ["POST", ""],
+      ["POST", "count=2"],
+      ["POST", "backoff=1s"],
+      ["PUT", "", "job"],
+      ["PUT", "name_only=true", "name"],
+      ["GET", ""],
+    ] as const) {
+      for (const target of ["/mail?", "?key64=bWFpbA&"]) {
+        const answer = await server.request({
+          method,
+          url: `/v1/queues${target}${query}`,
+          payload,
+        });
+        assert.equal(answer.statusCode, 400, `${method} ${query}`);
+        assert.match(answer.json()["detail"], /separator/);
+      }
+    }
+    assert.equal((await take("attempts=1&failed=mail")).statusCode, 400);
+    const { items } = (await server.request({ url: "/v1/queues/mail?jobs=true" })).json();
+    assert.deepEqual(items, [{ key: "mailbox/ada", state: "waiting", attempts: 0 }]);
   });
 
   test("finishing with an Idempotency-Key can be repeated", async () => {
@@ -198,7 +224,6 @@ describe("Queues over HTTP", () => {
     assert.equal((await take("", "")).json()["code"], "bad_key");
     assert.equal((await take("ttl=0s")).statusCode, 400);
     const url = "/v1/queues/jobs/1";
-    assert.equal((await server.request({ method: "DELETE", url })).statusCode, 412);
     assert.equal(
       (await server.request({ method: "DELETE", url: `${url}?token=a` })).statusCode,
       400,

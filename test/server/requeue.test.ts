@@ -121,6 +121,18 @@ describe("POST /v1/requeue", () => {
     assert.equal((await get("/v1/kv?prefix={q}mail/")).items.length, 3);
   });
 
+  test("moves the jobs that were added under a name without a separator, and no neighbour", async () => {
+    const name = "001790000000000-000000-5f0c2a9e";
+    const neighbours = ["mail0/x", `mail0${name}`, `mail1${name}`, "mailbox/ada"];
+    await Promise.all([`mail${name}`, "mail7", ...neighbours].map((key) => put(key)));
+    assert.deepEqual((await requeue({ from: "{q}mail" })).json(), { moved: 1, more: false });
+    assert.equal((await requeue({ from: "{q}mail", key: "{q}mail7" })).json().moved, 1);
+    assert.deepEqual(
+      (await get("/v1/kv?prefix={q}")).items.map((it) => it.key.slice(3)),
+      [`mail/${name}`, "mail/7", ...neighbours].sort(),
+    );
+  });
+
   test("refuses prefixes that overlap or have no final separator", async () => {
     await put("failed/1");
     const mistakes = [{ to: "{q}failed/x/" }, { to: "{q}" }, { to: "mail" }, { from: "" }];

@@ -261,7 +261,7 @@ const copiers: Readonly<Record<string, (value: never) => unknown>> = {
   start: (start: string) => checkName("the start", start),
   end: (end: string) => checkName("the end", end),
   owner: (owner: string) => checkName("the owner", owner),
-  failed: (prefix: string) => checkName("the prefix in failed", prefix),
+  failed: checkQueue,
   prefix: (prefix: string | readonly string[]) =>
     typeof prefix === "string"
       ? checkName("the prefix", prefix)
@@ -423,6 +423,21 @@ export function checkName(what: string, name: string): string {
     throw new TypeError(`${what} has a lone surrogate, which UTF-8 cannot represent`);
   }
   return name;
+}
+
+/** Returns whether a prefix also covers longer names, as `tenant1` covers `tenant10`. */
+export function lacksSeparator(prefix: string): boolean {
+  return /[\p{L}\p{N}\p{M}]$/u.test(prefix);
+}
+
+/** Throws unless the prefix of a queue ends with a separator. Returns the prefix. */
+export function checkQueue(prefix: string): string {
+  if (checkName("the prefix of a queue", prefix) === "" || lacksSeparator(prefix)) {
+    throw new TypeError(
+      `the queue "${prefix}" would include keys such as "${prefix}box/1": end it with a separator, as in "${prefix}/", and move its old jobs there with requeue`,
+    );
+  }
+  return prefix;
 }
 
 /** Throws unless a worker has a function. Otherwise, each of its jobs would fail. */

@@ -1,7 +1,8 @@
 import { counted } from "../../../cluster/plural.ts";
-import { lacksSeparator } from "../../base/warnings.ts";
+import { messageOf } from "../../../cluster/errors.ts";
+import { checkQueue } from "../../calls/shared/checks.ts";
 import { Exit, exitCodes } from "../base/failure.ts";
-import type { Input } from "../base/input.ts";
+import { UsageError, type Input } from "../base/input.ts";
 import {
   formatOf,
   keyJson,
@@ -20,14 +21,18 @@ import { storeArgument } from "../formats/large-values.ts";
 /** The default limit of a table, which must hold all its rows in memory. */
 const rowsMax = 1000;
 
+/** Returns the argument that names a queue. Throws if it has no final separator. */
+export function queueOf(input: Input, at: number): string {
+  try {
+    return checkQueue(input.argument(at));
+  } catch (error) {
+    throw new UsageError(messageOf(error));
+  }
+}
+
 /** Adds a job to a queue and prints its key. */
 export async function enqueue(input: Input, { client }: Connection): Promise<void> {
-  const prefix = input.argument(0);
-  if (lacksSeparator(prefix)) {
-    note(
-      `flotilla: the job gets a key such as ${prefix}0017…, which a worker of ${prefix}/ does not take; end the prefix with a separator, as in ${prefix}/`,
-    );
-  }
+  const prefix = queueOf(input, 0);
   const delay = input.duration("delay");
   const at = await startOf(input);
   const once = input.text("idempotencyKey");
@@ -62,7 +67,7 @@ export async function queue(input: Input, connection: Connection): Promise<void>
     return listJobs(input, connection);
   }
   input.refuse(["limit"], "needs --jobs");
-  const counts = await connection.client.queue(input.argument(0));
+  const counts = await connection.client.queue(queueOf(input, 0));
   await printList(input, counts, Object.keys(counts), [Object.values(counts).map(String)]);
 }
 
@@ -98,7 +103,7 @@ async function listJobs(input: Input, { client }: Connection): Promise<void> {
 export async function requeue(input: Input, { client }: Connection): Promise<void> {
   const key = input.text("job");
   const only = key === undefined ? {} : { key };
-  const moved = await client.requeue(input.argument(0), input.argument(1), only);
+  const moved = await client.requeue(input.argument(0), queueOf(input, 1), only);
   if (key !== undefined && moved === 0) {
     throw new Exit(exitCodes.notFound, `there is no job ${key}, or a worker has it`);
   }

@@ -1,17 +1,17 @@
 import { counted } from "../../../cluster/plural.ts";
-import { acceptPrefix, lacksSeparator } from "../../base/warnings.ts";
 import { ErrorReporter } from "../../connection/transient-errors.ts";
 import type { Job } from "../../recipes/queues/job.ts";
 import { claimJob, hasRetries, type TakeOptions } from "../../recipes/queues/take.ts";
 import { untilEmpty } from "../../recipes/queues/worker-shared.ts";
 import { concurrencyMax } from "../../recipes/queues/worker.ts";
 import { UsageError, type Input } from "../base/input.ts";
-import { confirmOrExit, note, noteConnection } from "../base/output.ts";
+import { note, noteConnection } from "../base/output.ts";
 import type { Connection } from "../connect/settings.ts";
 import { Interrupts } from "../watchdog/interrupts.ts";
 import { RunnerPool } from "../watchdog/runner-pool.ts";
 import { hasTerminal } from "../watchdog/runner.ts";
 import { SignalProbe } from "../watchdog/signal-probe.ts";
+import { queueOf } from "./queues.ts";
 import { attempt, isGraceful, type CommandContext } from "./run-job.ts";
 
 /**
@@ -27,25 +27,8 @@ export async function work(input: Input, connection: Connection): Promise<void> 
   if (policy.attempts !== undefined && policy.failed === undefined) {
     throw new UsageError("--attempts needs --failed, the prefix for jobs that have used them up");
   }
-  await checkPrefix(input, hasRetries(policy) || input.isTyped("concurrency"));
-  acceptPrefix(connection.caller, input.argument(0));
+  queueOf(input, 0);
   await new CommandWorker(input, connection, policy).run();
-}
-
-/** `work mail` would also run and delete `mailbox/ada`. */
-async function checkPrefix(input: Input, isStrict: boolean): Promise<void> {
-  const prefix = input.argument(0);
-  if (!lacksSeparator(prefix)) {
-    return;
-  }
-  const text = `the queue ${prefix} includes keys such as ${prefix}box/1, which would be run and deleted; end the prefix with a separator, as in ${prefix}/`;
-  if (isStrict) {
-    throw new UsageError(text);
-  }
-  note(`flotilla: ${text}`);
-  if (process.stdin.isTTY && process.stderr.isTTY && !input.has("yes")) {
-    await confirmOrExit(`Run and delete all keys that begin with ${prefix}?`, "no job was taken");
-  }
 }
 
 /** Takes and runs jobs in up to `--concurrency` loops. */

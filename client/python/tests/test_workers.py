@@ -81,10 +81,21 @@ def test_a_blocking_worker_refuses_an_async_function(key):
         assert failures(client, key) == [(0, None)]
 
 
-def test_a_prefix_without_a_separator_gets_a_warning(client, key):
+def test_a_queue_without_a_separator_is_refused(kind, client, key):
     client.put(key + "mailbox/ada", "letter")
-    with pytest.warns(UserWarning, match="separator"), client.take(key + "mail") as job:
-        assert job.entry.text == "letter"
+    for call in (
+        lambda name: client.enqueue(name, "job"),
+        lambda name: client.take(name, wait=0).__enter__(),
+        lambda name: work(kind, name, lambda *_: None, until_empty=True),
+        lambda name: client.queue(name),
+        lambda name: client.requeue(key + "failed/", name),
+    ):
+        for name in (key + "mail", key + "é", ""):
+            with pytest.raises(ValueError, match="separator"):
+                call(name)
+    client.put(key + "mail001790000000000-000000-5f0c2a9e", "old job")
+    assert client.requeue(key + "mail", key + "mail/") == 1
+    assert client.get(key + "mailbox/ada").text == "letter"
 
 
 class UnprintableError(Exception):

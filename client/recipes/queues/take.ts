@@ -1,6 +1,5 @@
 import { afterChange, hasCode, NotDoneError } from "../../base/errors.ts";
 import type { Duration } from "../../base/time.ts";
-import { checkSeparator } from "../../base/warnings.ts";
 import { load } from "../../calls/large/load.ts";
 import type { ClaimOptions, LoadOptions } from "../../calls/shared/options.ts";
 import { retryWhileRateLimited } from "../../connection/backoff.ts";
@@ -65,9 +64,6 @@ async function claimOrRelease(caller: Caller, prefix: string, options: TakeOptio
     backoff: backoff === undefined ? undefined : ttlText(backoff),
     failed,
   };
-  if (!hasRetries(options)) {
-    checkSeparator(caller, prefix, "queue");
-  }
   const ttlMs = ttlOf(options);
   const granted = await waitForJob(caller, { prefix, ttlMs, policy }, options);
   const { entry, lock: claim, isReplayed } = granted;

@@ -1,6 +1,5 @@
 import { hasCode } from "../../base/errors.ts";
 import { milliseconds, onAbort, type Duration } from "../../base/time.ts";
-import { lacksSeparator } from "../../base/warnings.ts";
 import type { Caller } from "../../connection/caller.ts";
 import { ErrorReporter } from "../../connection/transient-errors.ts";
 import { Job } from "./job.ts";
@@ -42,9 +41,6 @@ export async function work(
   }
   if (concurrency !== undefined && concurrency > concurrencyMax) {
     throw new RangeError(`the concurrency must be at most ${concurrencyMax}`);
-  }
-  if (concurrency !== undefined && lacksSeparator(prefix)) {
-    throw new TypeError(`end the prefix of the queue with a separator, as in "${prefix}/"`);
   }
   const worker = new FunctionWorker(caller, prefix, options, run);
   const forget = onAbort(signal, () => worker.stop(signal.reason));

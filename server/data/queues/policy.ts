@@ -3,18 +3,28 @@ import { startsWith } from "../../../storage/disk/key-ranges.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import type { QueuePolicy } from "../../base/api/service.ts";
 import { lacksSeparator } from "../../base/config/queue-metrics.ts";
+import { checkedKey } from "../keyspace/limits.ts";
 
-/** Throws unless a prefix ends with a separator. Otherwise `mail` would include `mailbox/ada`. */
+/** Returns whether a prefix lacks a final separator, so that `mail` would include `mailbox/ada`. */
+export function isBareName(prefix: Uint8Array): boolean {
+  return lacksSeparator(Buffer.from(prefix).toString());
+}
+
+/** Throws unless a prefix ends with a separator. */
 export function checkSeparator(prefix: Uint8Array, what: string): void {
-  if (lacksSeparator(Buffer.from(prefix).toString())) {
+  if (isBareName(prefix)) {
     const detail = `${what} must end with a separator such as /, so that it includes no other keys`;
     throw new ServiceError("bad_request", detail);
   }
 }
 
+/** Throws unless a prefix can be that of a queue. */
+export function checkQueue(prefix: Uint8Array, limits: Parameters<typeof checkedKey>[1]): void {
+  checkSeparator(checkedKey(prefix, limits), "the prefix of the queue");
+}
+
 /** Throws if a policy does not suit the queue with this prefix. */
 export function checkPolicy(prefix: Uint8Array, { limit }: QueuePolicy): void {
-  checkSeparator(prefix, "the prefix of the queue");
   if (limit !== null) {
     checkSeparator(limit.failed, "the prefix in failed");
     if (startsWith(limit.failed, prefix) || startsWith(prefix, limit.failed)) {

@@ -16,7 +16,7 @@ import { judgement } from "../keyspace/operations.ts";
 import type { CommandAnswer } from "../keyspace/results.ts";
 import { requireFeature } from "../keyspace/shard-rules.ts";
 import { moveToDeadLetter, type ExhaustedJob } from "./dead-letters.ts";
-import { checkPolicy } from "./policy.ts";
+import { checkPolicy, checkQueue } from "./policy.ts";
 import type { TakeRequests } from "./take-requests.ts";
 
 interface QueueServiceOptions {
@@ -63,10 +63,8 @@ export class QueueService {
     call: Call,
     idempotency: IdempotencyKey | null,
   ): Promise<Uint8Array> {
-    const key = checkedKey(
-      Buffer.concat([checkedKey(prefix, this.#keyspace.limits), name]),
-      this.#keyspace.limits,
-    );
+    checkQueue(prefix, this.#keyspace.limits);
+    const key = checkedKey(Buffer.concat([prefix, name]), this.#keyspace.limits);
     if (idempotency === null) {
       return key;
     }
@@ -102,7 +100,7 @@ export class QueueService {
     call: Call,
     idempotency: IdempotencyKey | null,
   ): Promise<readonly TakenKey[]> {
-    checkedKey(request.prefix, this.#keyspace.limits);
+    checkQueue(request.prefix, this.#keyspace.limits);
     await this.#checks.readiness.wait(call.context());
     requireFeature(this.#checks.map, "queues", "taking a key from a queue");
     if (request.policy !== undefined) {

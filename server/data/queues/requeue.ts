@@ -9,7 +9,7 @@ import type { ScanItem } from "../../../storage/commands/queries.ts";
 import { keyAfter, latin1Of, startsWith } from "../../../storage/disk/key-ranges.ts";
 import { errorDefinitions, ServiceError } from "../../base/api/errors.ts";
 import { afterWrite, isRefusal } from "../../base/api/writes.ts";
-import { checkSeparator } from "./policy.ts";
+import { checkSeparator, isBareName } from "./policy.ts";
 import type { Call } from "../keyspace/call.ts";
 import type { KeyedRequest } from "../keyspace/keyed-request.ts";
 import type { Keyspace } from "../keyspace/keyspace.ts";
@@ -61,10 +61,15 @@ const namesBytes = 16 * 1024;
 const triesMax = 8;
 /** All requests share this name, so a repetition takes over the locks of a node that has died. */
 const owner = "flotilla requeue";
+/** The beginning of a name that `enqueue` gives to a job: the time and a counter. */
+const jobName = /^\d{15}-\d{6}-/;
 
 /**
  * Moves keys to another prefix, each in one step, and without their failures. They keep the rest of
  * their delay and of their time to live. Jobs that workers have stay.
+ *
+ * A `from` without a final separator also begins the keys of its neighbours. So only the jobs that
+ * `enqueue` has named move from there, or the one in `key`.
  *
  * If keys have moved and another one cannot, the page ends before that key. The next request then
  * gets the refusal, and has changed nothing.
@@ -78,9 +83,9 @@ export async function requeue(
   idempotency: IdempotencyKey | null = null,
 ): Promise<RequeueResult> {
   const { from, to, start, key: only } = request;
-  checkSeparator(checkedKey(from, keyspace.limits), "the prefix in from");
+  checkedKey(from, keyspace.limits);
   checkSeparator(checkedKey(to, keyspace.limits), "the prefix in to");
-  if (startsWith(from, to) || startsWith(to, from)) {
+  if (!isBareName(from) && (startsWith(from, to) || startsWith(to, from))) {
     throw new ServiceError("bad_request", "neither of the two prefixes may begin with the other");
   }
   if (only !== undefined && !startsWith(checkedKey(only, keyspace.limits), from)) {
@@ -122,7 +127,7 @@ async function movePage(mover: Mover): Promise<Omit<RequeueResult, "replayed">> 
       left -= keys.length;
       next = step.next;
       const moves = keys.map(async (key, at) => {
-        const isMoved = await moveOnce(mover, key, items?.[at] ?? null);
+        const isMoved = isMeant(request, key) && (await moveOnce(mover, key, items?.[at] ?? null));
         moved += Number(isMoved);
       });
       const outcomes = await Promise.allSettled(moves);
@@ -141,6 +146,10 @@ async function movePage(mover: Mover): Promise<Omit<RequeueResult, "replayed">> 
   } catch (error) {
     throw moved === 0 ? error : afterWrite("keys have moved", error);
   }
+}
+
+function isMeant({ from, key: only }: RequeueRequest, key: Uint8Array): boolean {
+  return only !== undefined || !isBareName(from) || jobName.test(latin1Of(key).slice(from.length));
 }
 
 /** Returns whether an error is a refusal that a repetition would get, too. */

@@ -216,7 +216,7 @@ describe("a burst of calls", () => {
       puts(500),
       client.get("awaited", { wait: "5s" }),
       client.lock("tried", { wait: 0 }),
-      client.take("jobs", { wait: 0 }),
+      client.take("jobs/", { wait: 0 }),
     ].map(outcomeOf);
     await pass(1100);
     const names = [...open].map(({ paths }) => paths[0]?.split("/").at(-1) ?? "");

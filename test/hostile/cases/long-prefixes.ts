@@ -33,7 +33,7 @@ export const manyQueues: HostileCase = {
   async attack(target) {
     const request = transaction(puts(7));
     await crowd(target, 200, (place, round) => {
-      const path = `/v1/queues/${prefix}${1000 + 200 * round + place}`;
+      const path = `/v1/queues/${prefix}${1000 + 200 * round + place}/`;
       return send(target, round < 5 ? { method: "POST", path } : request);
     });
   },

@@ -58,7 +58,7 @@ export function takeDocs(form: AnyQueryForm): RouteDocs {
     summary: "Take the next key of a queue",
     example: { key: "jobs/" },
     description:
-      "A queue is all keys that begin with the path. The first one that nobody has is yours for `ttl`. Delete it with its token when you are done; otherwise it returns to the queue. The claim is the lock with the name of the key: renew it with PUT /v1/locks/{key}, and give the key back with DELETE /v1/locks/{key}. With `count`, the answer comes as soon as one key is free, and can have fewer keys than the queue.",
+      "A queue is all keys that begin with the path, which must end with a separator such as /. The first one that nobody has is yours for `ttl`. Delete it with its token when you are done; otherwise it returns to the queue. The claim is the lock with the name of the key: renew it with PUT /v1/locks/{key}, and give the key back with DELETE /v1/locks/{key}. With `count`, the answer comes as soon as one key is free, and can have fewer keys than the queue.",
     tags,
     query: form,
     headers: idempotencyHeader,
@@ -78,11 +78,11 @@ export function finishDocs(form: AnyQueryForm): RouteDocs {
   return {
     id: "finishKey",
     summary: "Delete a key that you have taken",
-    description:
-      "Without `token`, only the name of the owner counts: a worker that was too slow can then delete a key that another one of this name has now.",
-    example: { key: "jobs/1" },
+    description: "The token keeps a worker that was too slow from deleting the job of another one.",
+    example: { key: "jobs/1", token: "17" },
     tags,
     query: form,
+    required: ["token"],
     headers: idempotencyHeader,
     responses: {
       ...failures,

@@ -1,7 +1,6 @@
 import { randomBytes } from "node:crypto";
 import type { FastifyReply, FastifyRequest } from "fastify";
 import { takesLargeValues } from "../../../data/keyspace/limits.ts";
-import { checkSeparator } from "../../../data/queues/policy.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
 import { BodyStream } from "../forms/body-stream.ts";
 import { idempotencyOf } from "../forms/conditions.ts";
@@ -36,9 +35,6 @@ export const enqueueRoutes: Routes = (app, kit) => {
   const nextName = jobNames();
   const onPut = async (request: FastifyRequest, reply: FastifyReply): Promise<void> => {
     const { key: prefix, query } = parseTarget(request.raw.url, bareRoute, queries);
-    if (query.delay !== null || query.at !== null) {
-      checkSeparator(prefix, "the prefix of the queue");
-    }
     // The put compares the body, which may not have arrived yet.
     const idempotency = idempotencyOf(request, new Uint8Array(0));
     const call = callOf(request, query.timeout);

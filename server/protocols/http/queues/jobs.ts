@@ -7,6 +7,7 @@ import { ServiceError } from "../../../base/api/errors.ts";
 import type { JobFailure } from "../../../data/queues/queues.ts";
 import { checkedKey } from "../../../data/keyspace/limits.ts";
 import { listJobs } from "../../../data/queues/job-list.ts";
+import { checkQueue } from "../../../data/queues/policy.ts";
 import { idempotencyOf } from "../forms/conditions.ts";
 import { cursorParameter, readCursor, writeCursor } from "../forms/cursor.ts";
 import { requireStarts, startAt, startMembersOf } from "../forms/delay.ts";
@@ -74,10 +75,10 @@ export const jobStateRoutes: Routes = (app, kit) => {
   add(bareRoute, withKey64);
 };
 
-/** Returns the query parameter `token` of a claim. `more` is added to its description. */
-export function tokenParameter(more = ""): Parameter<string | null> {
+/** Returns the query parameter `token` of a claim. */
+export function tokenParameter(): Parameter<string | null> {
   return textParameter({
-    description: `The token that was returned when the key was taken.${more}`,
+    description: "The token that was returned when the key was taken. Required.",
     allowed: "the token that taking the key gave",
     pattern: "^[0-9]+$",
     otherwise: null,
@@ -100,7 +101,7 @@ function formsOf({ config }: RouteKit) {
       }),
       cursor: cursorParameter(),
     }),
-    fail: queryForm({ ...common, token: tokenParameter(" Required.") }),
+    fail: queryForm({ ...common, token: tokenParameter() }),
   };
 }
 
@@ -109,7 +110,8 @@ type Forms = ReturnType<typeof formsOf>;
 async function onShow(kit: RouteKit, forms: Forms, request: FastifyRequest, reply: FastifyReply) {
   const { key: prefix, query } = parseTarget(request.raw.url, bareRoute, forms.show);
   const { limits } = kit.keyspace;
-  checkedKey(prefix, limits);
+  // A list names its keys, so it can have any prefix, such as the key of one job.
+  (query.jobs ? checkedKey : checkQueue)(prefix, limits);
   const start =
     query.cursor === null ? prefix : readCursor(query.cursor, prefix, endOfPrefix(prefix));
   const limit = Math.min(query.limit ?? (query.jobs ? listedJobs : Infinity), limits.pageItemsMax);

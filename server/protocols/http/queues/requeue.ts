@@ -22,7 +22,9 @@ const movedKeys = 100;
 
 const body = Type.Object(
   {
-    from: Type.String("The prefix of the keys to move."),
+    from: Type.String(
+      "The prefix of the keys to move. Without a final separator, only `key` moves, or the jobs that were added with exactly this prefix.",
+    ),
     to: Type.String("The prefix that they get instead."),
     key: Type.Optional(Type.String("Move only this key, which begins with `from`.")),
     limit: Type.Optional(

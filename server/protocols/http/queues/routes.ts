@@ -74,8 +74,7 @@ export const queueRoutes: Routes = (app, kit) => {
     );
   };
   add(`${bareRoute}/*`, [take, finish]);
-  // The example of the first route deletes the key jobs/1, so this example needs another key.
-  add(bareRoute, [withKey64(take), withKey64({ ...finish, example: { key: "jobs/2" } })]);
+  add(bareRoute, [withKey64(take), withKey64(finish)]);
 };
 
 function queueForms(kit: RouteKit) {
@@ -118,7 +117,7 @@ function queueForms(kit: RouteKit) {
     }),
     finish: queryForm({
       ...common,
-      owner,
+      owner: { ...owner, description: "Has no effect, because the token names the claim." },
       token: tokenParameter(),
     }),
   };
@@ -215,22 +214,13 @@ async function finishJob(
   refuseUnreadBody(request, ["key64", "owner", "ttl_ms", "last_error"]);
   refuseUnreadConditions(request, revisionHeaders);
   const call = callOf(request, query.timeout);
-  const owner = query.owner ?? clientOf({ remoteAddress: call.client });
-  if (query.token === null && request.headers["idempotency-key"] !== undefined) {
-    // The client may repeat a request with an Idempotency-Key after the key of the queue was
-    // deleted. Without a token, the node would have to look up the claim, which no longer exists.
-    throw new ServiceError(
-      "bad_request",
-      "a request with an Idempotency-Key needs the token of the claim: ?token=",
-    );
+  if (query.token === null) {
+    throw new ServiceError("bad_request", "a finish needs the token of the claim: ?token=");
   }
-  const token =
-    query.token === null
-      ? await kit.keyspace.tokenOfHolder(key, owner, call)
-      : revisionOf(query.token, "token");
+  const token = revisionOf(query.token, "token");
   const idempotency = idempotencyOf(request, new Uint8Array(0));
-  // Writes that share a command also share its deadline. A token's look-up would miss that command.
-  const coalescer = query.timeout === null && query.token !== null ? request.coalescer : undefined;
+  // Writes that share a command also share its deadline.
+  const coalescer = query.timeout === null ? request.coalescer : undefined;
   const served = await kit.queues.finish(key, token, call, idempotency, coalescer);
   const { deleted, rewritten, revision } = served.value.result;
   const body = JSON.stringify({ ...jsonKey(key), deleted, rewritten, revision: String(revision) });

@@ -5,7 +5,6 @@ import itertools
 import math
 import re
 import time
-import unicodedata
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, replace
 from datetime import datetime
@@ -27,6 +26,7 @@ from .job_code import is_interruption
 from .multi_key import txn
 from .operations import Delete, Operation
 from .outages import Outages, logger
+from .queues import check_queue
 from .runtime import BlockReminder, monotonic, rng, unique_name, warn
 from .steps import Detach, Plan, Sleep
 from .unlocking import LEAVE_SECONDS, TakeOwner, is_gone, leave, leave_later
@@ -148,11 +148,6 @@ class Policy:
     def query(self) -> Document:
         backoff = None if self.backoff is None else duration_text(self.backoff)
         return {"attempts": self.attempts, "backoff": backoff, "failed": self.failed}
-
-
-def lacks_separator(prefix: Key) -> bool:
-    """Returns whether a prefix also covers longer names, as `mail` covers `mailbox/ada`."""
-    return any(unicodedata.category(last)[0] in "LNM" for last in key_text(prefix)[-1:])
 
 
 class LockBase:
@@ -301,9 +296,7 @@ def take(
 
 def take_query(prefix: Key, ttl: Duration, policy: Policy) -> Document:
     """Returns the parameters that all takes with these options share."""
-    if lacks_separator(prefix) and not policy.retries:
-        name = key_text(prefix)
-        warn(f"the queue {name!r} includes keys such as '{name}box/1': end it with a separator")
+    check_queue(prefix)
     return {"key64": key64(prefix), "ttl": duration_text(ttl), **policy.query()}
 
 
@@ -624,6 +617,7 @@ def enqueue(
 
     Calls with the same `idempotency_key` add only one job.
     """
+    check_queue(prefix)
     number = next(_job_numbers) % 1_000_000
     name = f"{time.time_ns() // 1_000_000:015d}-{number:06d}-{unique_name()[:8]}"
     # A generated idempotency key has the name of the job, so a repetition needs no further request.

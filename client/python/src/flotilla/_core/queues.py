@@ -1,5 +1,6 @@
 """The numbers and states of a queue's jobs."""
 
+import unicodedata
 from dataclasses import dataclass, replace
 from datetime import timedelta
 from typing import Literal
@@ -7,7 +8,7 @@ from typing import Literal
 from .calls import Cluster, Request, call
 from .errors import FlotillaError, NotDoneError, OutcomeUnknownError
 from .steps import Emit, Flow, Plan
-from .values import Document, Duration, Key, key64, key_of
+from .values import Document, Duration, Key, key64, key_of, key_text
 
 #: A queue is not idle while a job that has failed returns within this time.
 _RETRY_SOON_MS = 60_000
@@ -35,6 +36,16 @@ class JobInfo:
     delay: timedelta | None
 
 
+def check_queue(prefix: Key) -> None:
+    """Raises if a prefix also covers longer names, as `mail` covers `mailbox/ada`."""
+    name = key_text(prefix)
+    if not name or unicodedata.category(name[-1])[0] in "LNM":
+        raise ValueError(
+            f"the queue {name!r} would include keys such as '{name}box/1': end it with a "
+            f"separator, as in '{name}/', and move its old jobs there with requeue"
+        )
+
+
 def _page(
     cluster: Cluster, query: Document, before: Document, timeout: Duration | None
 ) -> Plan[Document]:
@@ -45,6 +56,7 @@ def _page(
 
 def queue(cluster: Cluster, prefix: Key, *, timeout: Duration | None = None) -> Plan[QueueCounts]:
     """Counts the jobs of a queue that are waiting, delayed and taken."""
+    check_queue(prefix)
     counts = {"waiting": 0, "delayed": 0, "taken": 0}
     page: Document = {"more": True}
     while page["more"]:
@@ -77,8 +89,10 @@ def requeue(
 ) -> Plan[int]:
     """Moves dead letters or other jobs to a queue, with fresh attempts. Returns their number.
 
-    With `key`, which begins with `source`, only that job moves.
+    With `key`, which begins with `source`, only that job moves. If `source` has no final
+    separator, only `key` moves, or the jobs that `enqueue` has added there.
     """
+    check_queue(target)
     body = {"from": source, "to": target}
     if key is not None:
         body["key"] = key

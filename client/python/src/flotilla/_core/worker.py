@@ -61,8 +61,6 @@ class Worker:
         self.slots = 1 if options.concurrency is None else options.concurrency
         if not 1 <= self.slots <= _CONCURRENCY_MAX:
             raise ValueError(f"the concurrency must be from 1 to {_CONCURRENCY_MAX}")
-        if options.concurrency is not None and claims.lacks_separator(prefix):
-            raise ValueError(f"end the prefix with a separator, as in '{key_text(prefix)}/'")
         self.job_timeout = None if options.job_timeout is None else seconds(options.job_timeout)
         if self.job_timeout is not None and not 0 < self.job_timeout < float("inf"):
             raise ValueError("job_timeout must be finite and above 0")
