@@ -15,7 +15,7 @@ export type FeatureLevel = number;
 export const firstFeatureLevel: FeatureLevel = 1;
 
 /** Highest level that this program understands. */
-export const newestFeatureLevel: FeatureLevel = 8;
+export const newestFeatureLevel: FeatureLevel = 9;
 
 /** All features, each with the level that turns it on. */
 export const featureLevels = {
@@ -172,6 +172,8 @@ export const featureLevels = {
   reused_addresses: 8,
   /** A standby that was promoted as a drill stores nothing in its backup target. */
   drills: 8,
+  /** A replica tells another node whether the keys of a scan have changed since a position. */
+  unchanged_scans: 9,
 } as const satisfies Readonly<Record<string, FeatureLevel>>;
 
 /** Name of a feature in `featureLevels`. */

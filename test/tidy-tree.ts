@@ -220,8 +220,9 @@ function checkLinks(files: readonly SourceFile[]): readonly Finding[] {
 
 function checkTableWidth(files: readonly SourceFile[]): readonly Finding[] {
   const what = `a table is wider than ${tableColumnsMax} columns: shorten it, or write a list`;
+  // A row of the changelog has a whole symptom and a whole step.
   return files
-    .filter(({ path }) => path.endsWith(".md"))
+    .filter(({ path }) => path.endsWith(".md") && path !== "CHANGELOG.md")
     .flatMap(({ path, text }) => {
       const isWide = text
         .split("\n")

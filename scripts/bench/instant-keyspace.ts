@@ -28,6 +28,7 @@ export function instantKeyspace(access: AccessControl, answers: Pick<Router, "ex
       featureLevel: newestFeatureLevel,
       shardOf: () => ShardId(1),
       shardsOf: unused,
+      localPosition: unused,
       queryShard: unused,
       executeShard: unused,
     },

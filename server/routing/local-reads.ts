@@ -88,6 +88,15 @@ export class LocalReads {
     return this.#options.multiRaft.replica(shard)?.canServe ?? false;
   }
 
+  /** Returns the position that the replica on this node has applied, or 0 if there is none. */
+  position(shard: ShardId): number {
+    if (!this.hosts(shard)) {
+      return 0;
+    }
+    this.#options.multiRaft.replica(shard)?.applyCommitted();
+    return this.#options.machine(shard)?.position ?? 0;
+  }
+
   /** Returns whether another replica can take over from a damaged one on this node. */
   hasOtherVoters(shard: ShardId): boolean {
     return this.#options.multiRaft.replica(shard)?.hasOtherVoters ?? true;

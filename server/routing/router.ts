@@ -1,4 +1,4 @@
-import type { FeatureLevel } from "../../cluster/feature-level.ts";
+import { type FeatureLevel, hasFeature } from "../../cluster/feature-level.ts";
 import { jumpMin } from "../../cluster/jumps.ts";
 import { metaShard, type ShardId } from "../../cluster/types.ts";
 import type {
@@ -117,6 +117,11 @@ export class Router {
     const { ring, shards } = this.table;
     const shard = ring.shardOfPrefix(prefix);
     return shard === null ? shards : [shard];
+  }
+
+  /** Returns the position that this node's replica has applied, or 0 without a replica. */
+  localPosition(shard: ShardId): number {
+    return this.#options.localReads.position(shard);
   }
 
   /** Runs a command on the shard to which `routingKey` belongs. */
@@ -318,7 +323,7 @@ export class Router {
         }
         const served =
           local === null
-            ? await this.#readAnywhere(routed, query, needed)
+            ? await this.#readAnywhere(routed, this.#forPeers(query), needed)
             : { value: local.value, shard, servedBy: nodeId, stalenessMs: local.stalenessMs };
         // The shard decides. This node adds what it knows, because a replica may lag behind that.
         const isOfClosed = served.stalenessMs === Infinity;
@@ -366,6 +371,11 @@ export class Router {
   /** Returns a number above 0 if a replica knows a later move than the map, below 0 if it lags. */
   #leadOf(shard: ShardId, lastMove = 0): number {
     return lastMove - (this.table.lastMoves.get(shard) ?? 0);
+  }
+
+  #forPeers(query: Query): Query {
+    const isKnown = query.type !== "scan" || hasFeature(this.featureLevel, "unchanged_scans");
+    return isKnown ? query : { ...query, since: undefined };
   }
 
   /** Serves a read that the replica on this node could not serve. */

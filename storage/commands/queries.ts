@@ -61,6 +61,11 @@ export interface ScanQuery {
    * `limit` rows or about `bytesMax` bytes on the disk. Both need the feature `list_modes`.
    */
   readonly mode?: "reverse" | "count" | undefined;
+  /**
+   * Asks whether the part of the range that the answer covers has changed after this position.
+   * Needs the feature `unchanged_scans`.
+   */
+  readonly since?: LogIndex | undefined;
 }
 
 /**
@@ -126,6 +131,8 @@ export type QueryResult = AsOf &
         /** Whether the range has more keys after the last item. */
         readonly more: boolean;
         readonly counted?: RangeCount | undefined;
+        /** Set if the query has `since`, and the replica is sure that the answer was true then. */
+        readonly isUnchanged?: true | undefined;
       }
     | {
         readonly type: "txn_judge";

@@ -34,21 +34,26 @@ const scan = {
   bytesMax: uint,
   keysOnly: bool,
   mode: implied<ScanQuery["mode"]>(undefined),
+  since: implied<LogIndex | undefined>(undefined),
 };
 const flag = new Field<true | undefined>(
   (writer, value) => writer.bool(value === true),
   (reader) => reader.bool() || undefined,
 );
 const now = implied<Revision | undefined>(undefined);
-const maybeRevision = optional(field.revision);
-const anyMoment = new Field<Revision | undefined>(
-  (writer, at) => maybeRevision.write(writer, at ?? null),
-  (reader) => maybeRevision.read(reader) ?? undefined,
-);
+const anyMoment = maybe(field.revision);
 const scanMode = new Field<ScanQuery["mode"]>(
   (writer, mode) => writer.bool(mode === "count"),
   (reader) => (reader.bool() ? "count" : "reverse"),
 );
+
+function maybe<T>(inner: Field<T>): Field<T | undefined> {
+  const { write, read } = optional(inner);
+  return new Field<T | undefined>(
+    (writer, value) => write(writer, value ?? null),
+    (reader) => read(reader) ?? undefined,
+  );
+}
 
 /*
  * query  := version u8, type u8, fields
@@ -68,16 +73,28 @@ const queries = field.union<Query>("query", {
     fields: { ...scan, withGroups: implied<true | undefined>(undefined), at: now },
     later: {
       code: 8,
-      isNeeded: ({ withGroups, at, mode }) => (withGroups ?? at ?? mode) !== undefined,
+      isNeeded: ({ withGroups, at, mode, since }) =>
+        (withGroups ?? at ?? mode ?? since) !== undefined,
       fields: { ...scan, withGroups: implied<true | undefined>(true), at: now },
       later: {
         code: 21,
-        isNeeded: ({ at, mode }) => (at ?? mode) !== undefined,
+        isNeeded: ({ at, mode, since }) => (at ?? mode ?? since) !== undefined,
         fields: { ...scan, withGroups: flag, at: field.revision as Field<Revision | undefined> },
         later: {
           code: 35,
-          isNeeded: ({ mode }) => mode !== undefined,
+          isNeeded: ({ mode, since }) => (mode ?? since) !== undefined,
           fields: { ...scan, withGroups: flag, at: anyMoment, mode: scanMode },
+          later: {
+            code: 100,
+            isNeeded: ({ since }) => since !== undefined,
+            fields: {
+              ...scan,
+              withGroups: flag,
+              at: anyMoment,
+              mode: maybe(scanMode),
+              since: maybe(index),
+            },
+          },
         },
       },
     },
@@ -158,7 +175,11 @@ const itemWithGroup = new Field<ScanItem>(
   },
 );
 const namedLock = field.struct<NamedLock>({ name: bytes, lock: lockView });
-const page = { more: bool, counted: implied<RangeCount | undefined>(undefined) };
+const page = {
+  more: bool,
+  counted: implied<RangeCount | undefined>(undefined),
+  isUnchanged: implied<true | undefined>(undefined),
+};
 const keyCount = field.struct<RangeCount>({ count: uint, next: optional(bytes) });
 
 type Plain<T> = T extends unknown ? Omit<T, "lastMove"> : never;
@@ -178,17 +199,28 @@ const results = field.union<Plain<QueryResult>>("answer", {
     fields: { ...asOf, items: list(item), ...page },
     later: {
       code: 8,
-      isNeeded: ({ items, counted }) =>
-        counted !== undefined || items.some(({ group }) => group !== undefined),
+      isNeeded: ({ items, counted, isUnchanged }) =>
+        (counted ?? isUnchanged) !== undefined || items.some(({ group }) => group !== undefined),
       fields: { ...asOf, items: list(itemWithGroup), ...page },
       later: {
         code: 35,
-        isNeeded: ({ counted }) => counted !== undefined,
+        isNeeded: ({ counted, isUnchanged }) => (counted ?? isUnchanged) !== undefined,
         fields: {
           ...asOf,
           items: implied<readonly ScanItem[]>([]),
-          more: bool,
+          ...page,
           counted: keyCount as Field<RangeCount | undefined>,
+        },
+        later: {
+          code: 100,
+          isNeeded: ({ isUnchanged }) => isUnchanged !== undefined,
+          fields: {
+            ...asOf,
+            items: list(itemWithGroup),
+            more: bool,
+            counted: maybe(keyCount),
+            isUnchanged: flag,
+          },
         },
       },
     },

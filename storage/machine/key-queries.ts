@@ -23,6 +23,7 @@ import {
   type NamedLock,
   type Query,
   type QueryResult,
+  type QueryResultOf,
   type ScanItem,
   type ScanQuery,
 } from "../commands/queries.ts";
@@ -101,7 +102,7 @@ export class KeyQueries {
       case "get_many":
         return this.#getMany(query);
       case "scan":
-        return this.#scan(query);
+        return this.#scan(query).then((answer) => this.#withVerdict(query, answer));
       case "lock":
         return { type: "lock", lock: this.#locks.view(query.lock), ...this.#asOf() };
       case "locks":
@@ -252,6 +253,26 @@ export class KeyQueries {
     const range = { table: stateTable.keys, start, end, limit, reverse };
     const more = (await this.#eachRow(range, addUpTo)) || !addUpTo(null);
     return isLost ? { type: "expired", ...asOf } : { type: "scan", items, more, ...asOf };
+  }
+
+  /** Adds whether the keys that an answer covers have changed after `since`. */
+  #withVerdict(query: ScanQuery, answer: QueryResult): QueryResult {
+    if (query.since === undefined || answer.type !== "scan") {
+      return answer;
+    }
+    const covered = coveredBy(query, answer);
+    const entries = this.#tables.history.since(query.since);
+    let searched = 0;
+    for (const { index, events } of entries ?? []) {
+      if (index > answer.appliedIndex) {
+        break;
+      }
+      searched += events.length;
+      if (searched > searchedChangesMax || events.some(({ key }) => isInside(key, covered))) {
+        return answer;
+      }
+    }
+    return entries === null ? answer : { ...answer, isUnchanged: true };
   }
 
   /** Reads no values. The keys of `earlier` count if they existed before their change. */
@@ -449,7 +470,8 @@ export class KeyQueries {
  * Returns the first change of each key of a scan's range after its revision.
  * Returns null if the history does not reach back so far.
  */
-function earlierKeys(history: ChangeHistory, { start, end, at }: ScanQuery): ChangeEvent[] | null {
+function earlierKeys(history: ChangeHistory, query: ScanQuery): ChangeEvent[] | null {
+  const { at } = query;
   if (at === undefined) {
     return [];
   }
@@ -458,14 +480,28 @@ function earlierKeys(history: ChangeHistory, { start, end, at }: ScanQuery): Cha
   for (const { events } of entries ?? []) {
     for (const event of events) {
       const { key, revision } = event;
-      const isInside = Buffer.compare(key, start) >= 0 && (!end || Buffer.compare(key, end) < 0);
       // The revisions of one key grow, so its first change above `at` knows its record.
-      if (revision > at && isInside && !found.has(latin1Of(key))) {
+      if (revision > at && isInside(key, query) && !found.has(latin1Of(key))) {
         found.set(latin1Of(key), event);
       }
     }
   }
   return entries && [...found.values()];
+}
+
+type Bounds = Pick<ScanQuery, "start" | "end">;
+
+function isInside(key: Uint8Array, { start, end }: Bounds): boolean {
+  return Buffer.compare(key, start) >= 0 && (end === null || Buffer.compare(key, end) < 0);
+}
+
+/** Returns the part of a scan's range in which its answer has all keys. */
+function coveredBy({ start, end, mode }: ScanQuery, answer: QueryResultOf<"scan">): Bounds {
+  const last = answer.more ? answer.items.at(-1)?.key : undefined;
+  if (last === undefined) {
+    return { start, end: answer.counted?.next ?? end };
+  }
+  return mode === "reverse" ? { start: last, end } : { start, end: keyAfter(last) };
 }
 
 /** Returns the names that a shard must own to answer a query. A range shows what it owns. */
@@ -495,6 +531,8 @@ export function namesOfQuery(query: Query): readonly Uint8Array[] {
   }
 }
 
+/** Number of changes beyond which a range counts as changed, because reading anew is cheaper. */
+const searchedChangesMax = 1024;
 /** Number of names in one page of the contents of a standby. */
 const contentsMax = 1000;
 /** Number of rows in one page of held locks. Each claim among them reads its key, too. */

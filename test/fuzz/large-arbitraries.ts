@@ -108,5 +108,6 @@ export const anyLargeQueryResult: fc.Arbitrary<QueryResult> = fc.oneof(
     items: fc.array(fc.record({ key, record: live }), { maxLength: 3 }),
     more: fc.boolean(),
     counted: fc.constant(undefined),
+    isUnchanged: fc.constant(undefined),
   }),
 );

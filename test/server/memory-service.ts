@@ -262,6 +262,7 @@ export class MemoryService implements ClusterService {
   }
 
   readonly lastMove = 0;
+  readonly localPosition = (shard: ShardId): number => this.#shard(shard).machine.position;
   readonly pauseForMove = (): Promise<void> => Promise.resolve();
 
   shardsOf(prefix: Uint8Array): readonly ShardId[] {

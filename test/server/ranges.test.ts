@@ -104,7 +104,19 @@ describe("ranges of keys", () => {
       items.map(({ key }) => key),
       ["k/010", "k/011", "k/012"],
     );
-    assert.equal((await page("/v1/kv?prefix=k/&start=z")).items.length, 0);
+  });
+
+  test("a bound that lacks the prefix is refused, unless it is the prefix's own", async () => {
+    for (const mode of ["", "&count=1", "&reverse=1", "&consistency=snapshot"]) {
+      for (const bound of ["start=z", "start=010", "start=k", "end=z", "end=010", "end=k/"]) {
+        const { statusCode, payload } = await server.request({
+          url: `/v1/kv?prefix=k/0&${bound}${mode}`,
+        });
+        assert.equal(statusCode, 400, bound);
+        assert.match(payload, /give it as a whole key/);
+      }
+    }
+    assert.equal((await page("/v1/kv?prefix=k/29&start=&end=k/2:")).items.length, 10);
   });
 
   test("a page ends when its bytes are used up, but has one key", async () => {
@@ -199,25 +211,55 @@ describe("ranges of keys", () => {
     assert.equal(folded.prefixes?.length, 1);
   });
 
-  test("a scan reads one chunk of each shard ahead, and again if that has failed", async (context) => {
-    const shards = server.service.shardsOf(Buffer.from("k/")).length;
-    let queries = 0;
+  for (const [form, headers] of Object.entries({
+    "a page": {},
+    "a stream": { accept: "application/x-ndjson" },
+    "a reverse page": {},
+    "a count": {},
+  })) {
+    for (const moves of [1, Infinity]) {
+      test(`${form} has a key once while it moves ${moves > 1 ? "all the time" : "once"}`, async (context) => {
+        const own = await startServer();
+        context.after(() => own.close());
+        const { service, keyspace } = own;
+        const keyIn = (shard: number) =>
+          names.find((name) => service.shardOf(Buffer.from(name)) === shard) ?? assert.fail();
+        const shards = service.shards();
+        let [from, to] = [keyIn(shards.at(-1) ?? 0), keyIn(1)];
+        await keyspace.execute(make.put(from, "x"), own.call());
+        let queries = 0;
+        let left = moves;
+        // The last shard of each round answers after the key has left it for the first, or back.
+        service.intercept = async (_, operation) => {
+          const isChunk = operation.type === "scan" && operation.bytesMax > 0;
+          if (isChunk && ++queries % shards.length === 0 && left-- > 0) {
+            await nextTurn();
+            [from, to] = [to, from];
+            await keyspace.execute(make.delete(to), own.call());
+            await keyspace.execute(make.put(from, "x"), own.call());
+          }
+        };
+        const mode = form === "a count" ? "&count=1" : form.includes("reverse") ? "&reverse=1" : "";
+        const { payload } = await own.request({ url: `/v1/kv?prefix=k/${mode}`, headers });
+        const count = /"count":(\d+)/.exec(payload)?.[1] ?? payload.split('"key":').length - 1;
+        assert.equal(Number(count), 1, payload);
+      });
+    }
+  }
+
+  test("a page writes nothing while only keys outside of it change", async (context) => {
     context.after(() => (server.service.intercept = () => {}));
-    server.service.intercept = () =>
-      ++queries > shards && queries <= 2 * shards
-        ? Promise.reject(new ServiceError("client_limit", "no room"))
-        : undefined;
-    const range = { prefix: Buffer.from("k/"), start: Buffer.from("k/"), end: null };
-    const how = { keysOnly: true, delimiter: null, limit: 10, bytesMax: 1000, readsAhead: true };
-    const call = server.call();
-    const consistency = { type: "linearizable" } as const;
-    const listing = await server.keyspace.scan({ ...range, ...how, consistency }, call);
-    await listing.hasMore();
-    await nextTurn();
-    assert.equal(queries, 2 * shards);
-    const keys: string[] = [];
-    await listing.forEach((it) => "key" in it && keys.push(Buffer.from(it.key).toString()) > 0);
-    assert.deepEqual(keys, names);
+    const sent: string[] = [];
+    const other = names.at(-1) ?? "";
+    server.service.intercept = async (_, { type }) => {
+      sent.push(type);
+      if (type === "scan") {
+        await server.keyspace.execute(make.put(other, `v:${other}`), server.call());
+      }
+    };
+    assert.equal((await page("/v1/kv?prefix=k/&limit=5")).items.length, 5);
+    assert.deepEqual(new Set(sent), new Set(["scan", "put"]));
+    assert.equal(sent.length, 2 * server.service.shards().length);
   });
 
   test("the merge skips to a key that no shard has read yet", async () => {

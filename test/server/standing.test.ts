@@ -91,7 +91,7 @@ test("a node stops when a newer map records another instance, or none", () => {
 test("a node that does not support the cluster's feature level stops, and peers refuse it", () => {
   const raised = change(founded, { type: "raiseFeatureLevel", featureLevel: newestFeatureLevel });
   const old = hello(n2, { featureLevel: firstFeatureLevel });
-  const reason = /feature level 8, but n2 supports only level 1: start n2 with the same release/;
+  const reason = /feature level 9, but n2 supports only level 1: start n2 with the same release/;
   assert.match(objectionTo(old, raised) ?? "", reason);
   assert.match(reasonToStopInMap(old, 0, raised)?.message ?? "", reason);
   // The peers refuse this node, so it never receives the new map. It learns the feature level from

@@ -28,7 +28,7 @@ test("A map names its feature level when that is not the first one", () => {
   const first = new TextDecoder().decode(encodeMap(map));
   assert.ok(!first.includes("featureLevel"));
   const raised = change(map, { type: "raiseFeatureLevel", featureLevel: newestFeatureLevel });
-  assert.match(new TextDecoder().decode(encodeMap(raised)), /"featureLevel":8/);
+  assert.match(new TextDecoder().decode(encodeMap(raised)), /"featureLevel":9/);
   assert.deepEqual(mapOf(decodeMap(encodeMap(raised))), raised);
 });
 

@@ -28,6 +28,7 @@ import { prefixRestores, WholeRestore } from "./parts/restores.ts";
 import { heldLocks } from "./parts/revivals.ts";
 import { silence } from "./parts/silence.ts";
 import { slowDisks } from "./parts/slow-disks.ts";
+import { pages } from "./parts/pages.ts";
 import { snapshotLists } from "./parts/snapshots.ts";
 import { type Legacy, Standby } from "./parts/standby.ts";
 import { type ProcedureName, StepFaults, stepsOf } from "./parts/step-faults.ts";
@@ -201,6 +202,7 @@ function laterParts(seed: number, density: number, flips: boolean): Parts {
     new Prng(seed ^ 0x9e0).chance(0.45 * density) && queues,
     new Prng(seed ^ 0xb01).chance(0.35 * density) && bulk,
     new Prng(seed ^ 0x2e8).chance(0.35 * density) && repeated,
+    new Prng(seed ^ 0x9a6e).chance(0.5 * density) && pages,
   ];
 }
 
@@ -293,6 +295,7 @@ function resharding(seed: number, random: Prng): Plan {
     ...[!isCalm && random.chance(0.3) && randomHarms, random.chance(0.5) && backups],
     ...[keys, reads, transactions(false), watches, new Prng(seed ^ 0xb01).chance(0.5) && bulk],
     new Prng(seed ^ 0x2e8).chance(0.4) && repeated,
+    pages,
   ];
   return planOf(isCalm ? patient(scenario, 5000) : scenario, random, parts, { isCalm });
 }
@@ -345,7 +348,7 @@ export const presets = {
         random.chance(0.3) && namespaces,
       ],
       ...[random.chance(0.3) && tenants, random.chance(0.3) && watches],
-      ...[archiving(seed % 2 === 0), snapshotLists],
+      ...[archiving(seed % 2 === 0), snapshotLists, pages],
     ];
     return planOf(scenario, random, parts);
   },
@@ -373,6 +376,7 @@ export const presets = {
       steps("transactions"),
       random.chance(0.4) && randomHarms,
       transactions(true),
+      pages,
     ];
     return planOf(calmScenario(seed, random, own), random, parts);
   },

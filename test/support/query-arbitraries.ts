@@ -38,6 +38,7 @@ export const anyQuery: fc.Arbitrary<Query> = fc.oneof(
     withGroups: fc.constantFrom(true as const, undefined),
     at: fc.option(revision, { nil: undefined }),
     mode: fc.constantFrom(undefined, "reverse" as const, "count" as const),
+    since: fc.option(counted.map(LogIndex), { nil: undefined }),
   }),
   fc.record({ type: fc.constant("lock" as const), lock: bytes }),
   fc.record({
@@ -76,6 +77,7 @@ export const anyQueryResult: fc.Arbitrary<QueryResult> = fc.oneof(
     items: fc.array(item, { maxLength: 4 }),
     more: fc.boolean(),
     counted: fc.constant(undefined),
+    isUnchanged: fc.constantFrom(true as const, undefined),
   }),
   fc.record({
     type: fc.constant("scan" as const),
@@ -83,6 +85,7 @@ export const anyQueryResult: fc.Arbitrary<QueryResult> = fc.oneof(
     items: fc.constant([]),
     more: fc.boolean(),
     counted: fc.record({ count: counted, next: fc.option(bytes) }),
+    isUnchanged: fc.constantFrom(true as const, undefined),
   }),
   fc.record({ type: fc.constant("lock" as const), ...asOf, lock }),
   fc.record({

@@ -4,7 +4,7 @@ import type { RangeCount } from "../../../storage/commands/queries.ts";
 import { snapshotExpired } from "../../routing/failures.ts";
 import type { Call } from "./call.ts";
 import type { Gatekeeper } from "./gatekeeper.ts";
-import { type Listing, rangeOf } from "./listing.ts";
+import type { Listing } from "./listing.ts";
 import type { ScanRange } from "./merged-scan.ts";
 
 /** One page of a count. `listing` is null if the shards have counted by themselves. */
@@ -19,10 +19,9 @@ const pageBytes = 64 * 1024 * 1024;
 /** Counts the first keys of a range. The shards send only numbers. */
 export async function countKeys(
   gatekeeper: Gatekeeper,
-  request: ScanRange,
+  range: ScanRange,
   call: Call,
 ): Promise<CountPage> {
-  const range = { ...request, ...rangeOf(request.prefix, request.start, request.end) };
   const isEmpty = range.end !== null && Buffer.compare(range.start, range.end) >= 0;
   let counted: RangeCount | null = isEmpty ? { count: 0, next: null } : null;
   while (counted === null) {
@@ -57,15 +56,17 @@ async function countOnRing(
       bytesMax: Math.ceil((share * pageBytes) / shards.length),
       keysOnly: true,
       at: range.moment?.revision,
+      since: range.pageStart?.positions.get(shard),
     } as const;
     const value = await gatekeeper.queryShard(shard, query, range.consistency, call.step());
     call.saw({ shard, lastMove: gatekeeper.map.lastMove, value });
+    range.pageStart?.saw(shard, value);
     assert(value.counted !== undefined, "a shard answers a count with a number");
     const reached = value.counted.next ?? next;
     answers.set(shard, { count: value.counted.count, next: reached });
     page.next = isBeyond(reached) ? page.next : reached;
   };
-  for (let open = shards; open.length > 0;) {
+  for (let open = shards; open.length > 0 && range.pageStart?.isOutdated !== true;) {
     // The others may do twice as much as the first shard, so that they seldom stop before it.
     const share = answers.size === 0 ? 1 : 2;
     // In a long range, one shard works at a time, which leaves room for other requests.

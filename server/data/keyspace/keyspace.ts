@@ -34,7 +34,7 @@ import { WriteCoalescer } from "./write-coalescer.ts";
 import { Gatekeeper, type GatekeeperOptions } from "./gatekeeper.ts";
 import { KeyedRequest } from "./keyed-request.ts";
 import { checkedKey, checkLockValue, checkSizes, type SizeLimits, isLongKey } from "./limits.ts";
-import { Listing, type ScanRequest } from "./listing.ts";
+import { Listing, rangeOf, type ScanRequest } from "./listing.ts";
 import {
   acquired,
   type HeldLock,
@@ -49,10 +49,11 @@ import { type CommandAnswer, successOf } from "./results.ts";
 import { requireFeature } from "./shard-rules.ts";
 import type { LargeValues } from "./large-values.ts";
 import { type MomentRouter, Moments } from "./moments.ts";
+import { type PageRouter, Pages } from "./pages.ts";
 
 /** The parts of a node that the keyspace uses. */
 export interface KeyspaceOptions extends Omit<GatekeeperOptions, "rightsMonitor"> {
-  readonly router: GatekeeperOptions["router"] & MomentRouter;
+  readonly router: GatekeeperOptions["router"] & MomentRouter & PageRouter;
   readonly limits: SizeLimits & AdmissionLimits;
   readonly budget: Budget;
   readonly usage?: Usage;
@@ -102,6 +103,7 @@ export class Keyspace {
   readonly #options: KeyspaceOptions;
   readonly #gatekeeper: Gatekeeper;
   readonly #moments: Moments;
+  readonly #pages: Pages;
 
   constructor(options: KeyspaceOptions) {
     this.limits = options.limits;
@@ -114,6 +116,7 @@ export class Keyspace {
     this.large = options.large(this.#gatekeeper);
     this.deletions = new DeletionLog({ onEvent: () => {}, ...options });
     this.#moments = new Moments(options.router);
+    this.#pages = new Pages(options.router, this.#moments, options.clock);
   }
 
   /**
@@ -229,7 +232,26 @@ export class Keyspace {
     return waitForKey(this.#gatekeeper, request, call);
   }
 
-  /** Begins to list a range of keys in byte order. */
+  /**
+   * Lets `read` take the first results of a range, which show one moment; see `Pages`. It may be
+   * called several times, and only its last result counts.
+   */
+  async page<Page>(
+    request: ScanRequest,
+    call: Call,
+    read: (listing: Listing) => Promise<Page>,
+  ): Promise<Page> {
+    await this.#gatekeeper.readiness.wait(call.context());
+    const range = { ...request, ...rangeOf(request.prefix, request.start, request.end) };
+    let last: Listing | null = null;
+    return this.#pages.read(range, call, async (each) => {
+      last?.release();
+      last = await this.scan(each, call);
+      return read(last);
+    });
+  }
+
+  /** Begins to list a range of keys in byte order. Each key may be of another moment. */
   async scan(request: ScanRequest, call: Call): Promise<Listing> {
     await this.#gatekeeper.readiness.wait(call.context());
     requireFeature(this.#gatekeeper.map, request.reverse ? "list_modes" : null, "a reverse list");
@@ -246,15 +268,16 @@ export class Keyspace {
     return this.scan(await this.atMoment(request, call), call);
   }
 
-  /** Counts the first keys of a range. A page with a `moment` counts as of that moment. */
+  /** Counts the first keys of a range at one moment: that of the request, or now. */
   async count(request: ScanRequest, call: Call): Promise<CountPage> {
     await this.#gatekeeper.readiness.wait(call.context());
     requireFeature(this.#gatekeeper.map, "list_modes", "counting keys");
     if (request.delimiter === null && request.partial === undefined) {
-      return countKeys(this.#gatekeeper, request, call);
+      const range = { ...request, ...rangeOf(request.prefix, request.start, request.end) };
+      return this.#pages.read(range, call, (each) => countKeys(this.#gatekeeper, each, call));
     }
-    const listing = await this.scan({ ...request, keysOnly: true }, call);
-    return countListed(listing, Math.min(request.limit, this.limits.pageItemsMax));
+    const limit = Math.min(request.limit, this.limits.pageItemsMax);
+    return this.page({ ...request, keysOnly: true }, call, (each) => countListed(each, limit));
   }
 
   /** Returns the request with a moment: its own, or now. */
@@ -266,7 +289,8 @@ export class Keyspace {
     if (request.tag !== undefined && request.tag !== this.clusterTag) {
       throw snapshotExpired("the cluster has been replaced");
     }
-    const moment = request.moment ?? (await this.#moments.now(request.prefix, context));
+    const range = rangeOf(request.prefix, request.start, request.end);
+    const moment = request.moment ?? (await this.#moments.now(range, context));
     return { ...request, moment };
   }
 

@@ -1,5 +1,6 @@
 import type { ScanItem } from "../../../storage/commands/queries.ts";
 import { endOfPrefix } from "../../../storage/disk/key-ranges.ts";
+import { ServiceError } from "../../base/api/errors.ts";
 import type { Call } from "./call.ts";
 import type { Gatekeeper } from "./gatekeeper.ts";
 import { MergedScan, type ScanRange } from "./merged-scan.ts";
@@ -31,6 +32,28 @@ export function rangeOf(
     start: start !== null && Buffer.compare(start, prefix) > 0 ? start : prefix,
     end: end !== null && (last === null || Buffer.compare(end, last) < 0) ? end : last,
   };
+}
+
+/**
+ * Like `rangeOf`, for the bounds that a client has given. Throws if one lacks the prefix: it would
+ * select all keys or none, so it was probably meant to follow the prefix.
+ */
+export function checkedRange(
+  prefix: Uint8Array,
+  bounds: Readonly<Record<"start" | "end", Uint8Array | null>>,
+): Pick<ScanRange, "prefix" | "start" | "end"> {
+  const edges = { start: new Uint8Array(0), end: endOfPrefix(prefix) };
+  for (const name of ["start", "end"] as const) {
+    const bound = bounds[name];
+    const isEdge = bound === null || Buffer.compare(bound, edges[name] ?? prefix) === 0;
+    if (!isEdge && Buffer.compare(bound.subarray(0, prefix.length), prefix) !== 0) {
+      throw new ServiceError(
+        "bad_request",
+        `${name} does not begin with the prefix; give it as a whole key, with the prefix`,
+      );
+    }
+  }
+  return rangeOf(prefix, bounds.start, bounds.end);
 }
 
 /**
@@ -118,6 +141,11 @@ export class Listing {
         }
       }
     }
+  }
+
+  /** Releases the memory of the results that were not taken. */
+  release(): void {
+    this.#scan.release();
   }
 
   #fold({ key }: ScanItem): Uint8Array | null {

@@ -1,5 +1,5 @@
 import { hasFeature } from "../../../cluster/feature-level.ts";
-import type { ShardId } from "../../../cluster/types.ts";
+import type { LogIndex, ShardId } from "../../../cluster/types.ts";
 import type { QueryResultOf, ScanItem } from "../../../storage/commands/queries.ts";
 import { keyAfter } from "../../../storage/disk/key-ranges.ts";
 import { isOfOutage, ServiceError } from "../../base/api/errors.ts";
@@ -26,24 +26,28 @@ export interface ScanRange {
   /** Number of keys that the caller expects to read. */
   readonly limit: number;
   readonly bytesMax: number;
-  /** Reads the next chunks while the caller handles these. Not for a `partial` scan. */
-  readonly readsAhead?: boolean;
   readonly consistency: Consistency;
   /** If set, all chunks show this moment. The consistency must be linearizable. */
   readonly moment?: ListMoment | undefined;
+  /** If set, the scan ends as soon as it is outdated; see `Pages`. */
+  readonly pageStart?: PageStart | undefined;
   /** If set, the scan leaves out the shards in `skipped`, and those that it cannot read. */
   readonly partial?: { readonly skipped: readonly number[] } | undefined;
+}
+
+/** The moment at which a page has begun. */
+export interface PageStart {
+  /** For each shard, a position that was committed by then. */
+  readonly positions: ReadonlyMap<ShardId, LogIndex>;
+  /** Whether a chunk may show a later moment. */
+  readonly isOutdated: boolean;
+  /** Must be called with each chunk. */
+  saw(shard: ShardId, chunk: QueryResultOf<"scan">): void;
 }
 
 interface Bounds {
   start: Uint8Array;
   end: Uint8Array | null;
-}
-
-/** A chunk that was requested before it is needed. It is null if that has failed. */
-interface Ahead {
-  readonly held: HeldPart;
-  readonly chunk: Promise<QueryResultOf<"scan"> | null>;
 }
 
 /**
@@ -53,9 +57,7 @@ interface Ahead {
 interface ShardPart extends Bounds {
   readonly shard: ShardId;
   /** Counts the memory of `items`. */
-  held: HeldPart;
-  /** The chunk that begins at the bounds. */
-  ahead: Ahead | null;
+  readonly held: HeldPart;
   items: readonly ScanItem[];
   at: number;
   hasMore: boolean;
@@ -74,8 +76,8 @@ const lockSearchKeys = 1024;
 
 /**
  * Reads a range of keys from several shards in byte order. Reads each shard in chunks and merges
- * them. Each chunk has the requested consistency, but only a `moment` makes the whole result a
- * snapshot. When the ring changes, it drops its chunks and continues with the new shards.
+ * them. Each chunk has the requested consistency, but only a `moment` or a `pageStart` makes them
+ * one moment. When the ring changes, it drops its chunks and continues with the new shards.
  *
  * Only `fill` waits. After it, the caller takes keys until a chunk is used up.
  */
@@ -129,7 +131,12 @@ export class MergedScan {
     if (this.#lastMove !== (this.#range.moment?.lastMove ?? this.#lastMove)) {
       throw snapshotExpired("keys have moved to another shard");
     }
-    return this.#ready.length > 0;
+    return this.#ready.length > 0 && this.#range.pageStart?.isOutdated !== true;
+  }
+
+  /** Releases the memory of all chunks. The scan must not be used afterwards. */
+  release(): void {
+    this.#parts.forEach((part) => part.held.release());
   }
 
   /** Returns the next key without removing it. Returns null if `fill` is due. */
@@ -163,7 +170,6 @@ export class MergedScan {
       }
       if (part.at >= part.items.length && this.#narrow(part, key)) {
         part.items = [];
-        dropAhead(part);
       }
       this.#place(part);
     }
@@ -197,15 +203,11 @@ export class MergedScan {
       this.#narrow(this.#rest, this.boundAfter(this.#last));
     }
     this.#lastMove = map.lastMove;
-    for (const part of this.#parts) {
-      part.held.release();
-      dropAhead(part);
-    }
+    this.release();
     const shards = map.shardsOf(this.#range.prefix).filter((id) => !this.missing.includes(id));
     this.#parts = shards.map((shard) => ({
       shard,
       held: this.#call.part(),
-      ahead: null,
       items: [],
       at: 0,
       start: this.#rest.start,
@@ -328,18 +330,15 @@ export class MergedScan {
   }
 
   async #read(part: ShardPart): Promise<void> {
-    const { ahead } = part;
     const limit = this.#nextChunkItems(part);
     part.items = [];
-    part.ahead = null;
     part.held.release();
-    part.held = ahead?.held ?? part.held;
     const end = part.gap?.start ?? part.end;
     if (!part.hasMore || (end !== null && Buffer.compare(part.start, end) >= 0)) {
       part.hasMore = false;
       return;
     }
-    const chunk = (ahead && (await ahead.chunk)) ?? (await this.#ask(part, limit, part.held));
+    const chunk = await this.#ask(part, limit);
     const last = chunk.items.at(-1);
     part.items = chunk.items;
     part.at = 0;
@@ -348,18 +347,11 @@ export class MergedScan {
     if (last !== undefined) {
       this.#narrow(part, this.boundAfter(last.key));
     }
-    // A chunk that has ended at its size in bytes is large, and only saves one short wait.
-    const isSmall = chunk.items.length >= this.#chunkItems;
-    const hasRoom = this.#call.spareBytes > this.#range.bytesMax;
-    if (this.#range.readsAhead === true && chunk.more && isSmall && hasRoom) {
-      const held = this.#call.part();
-      part.ahead = { held, chunk: this.#ask(part, limit, held).catch(() => null) };
-    }
   }
 
   /** Reads the first keys within the bounds of a part. */
-  async #ask(part: ShardPart, limit: number, held: HeldPart): Promise<QueryResultOf<"scan">> {
-    const { keysOnly, withGroups, consistency } = this.#range;
+  async #ask(part: ShardPart, limit: number): Promise<QueryResultOf<"scan">> {
+    const { keysOnly, withGroups, consistency, pageStart } = this.#range;
     const hasGroups = hasFeature(this.#gatekeeper.map.featureLevel, "listed_groups");
     const value = await this.#gatekeeper.queryShard(
       part.shard,
@@ -373,11 +365,13 @@ export class MergedScan {
         withGroups: hasGroups ? withGroups : undefined,
         at: this.#range.moment?.revision,
         mode: this.#range.reverse ? "reverse" : undefined,
+        since: pageStart?.positions.get(part.shard),
       },
       consistency,
-      { ...this.#call.step(), hold: held.hold },
+      { ...this.#call.step(), hold: part.held.hold },
     );
     this.#call.saw({ shard: part.shard, lastMove: this.#gatekeeper.map.lastMove, value });
+    pageStart?.saw(part.shard, value);
     return value;
   }
 
@@ -399,12 +393,6 @@ export class MergedScan {
  */
 function withMargin(expected: number): number {
   return Math.ceil(expected + 2 * Math.sqrt(expected)) + 1;
-}
-
-function dropAhead(part: ShardPart): void {
-  const { ahead } = part;
-  part.ahead = null;
-  void ahead?.chunk.then(ahead.held.release);
 }
 
 /**

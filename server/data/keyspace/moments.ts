@@ -16,11 +16,15 @@ export function momentOf(revision: number, lastMove: number): ListMoment {
   return { revision: Revision(revision), lastMove };
 }
 
+/** The keys from `start` on and before `end`, all of which have the prefix. */
+interface ListRange {
+  readonly prefix: Uint8Array;
+  readonly start: Uint8Array;
+  readonly end: Uint8Array | null;
+}
+
 /** The part of the router that chooses moments. */
 export type MomentRouter = Pick<Router, "shardsOf" | "lastMove" | "queryShard" | "executeShard">;
-
-const noKeys = { type: "get_many", keys: [], bytesMax: 0 } as const;
-const everyKey = new Uint8Array(0);
 
 /** Chooses the moments of lists; see storage/transactions/README.md. */
 export class Moments {
@@ -32,22 +36,23 @@ export class Moments {
     this.#router = router;
   }
 
-  /** Returns a moment after all acknowledged writes, closed in the shards of this prefix. */
-  async now(prefix: Uint8Array, { deadlineMs }: RequestContext): Promise<ListMoment> {
+  /** Returns a moment after all acknowledged writes of a range, closed in the range's shards. */
+  async now(
+    { prefix, start, end }: ListRange,
+    { deadlineMs }: RequestContext,
+  ): Promise<ListMoment> {
     const router = this.#router;
     const { lastMove } = router;
     const context = ownContext(deadlineMs);
-    // Only the home of a transaction may know its revision yet, so every shard is asked.
+    // A scan waits for the transactions in its range, whose revision only their home may know yet.
+    const query = { type: "scan", start, end, limit: 1, bytesMax: 0, keysOnly: true } as const;
     const answers = await Promise.all(
       router
-        .shardsOf(everyKey)
-        .map((shard) => router.queryShard(shard, noKeys, { type: "linearizable" }, context)),
+        .shardsOf(prefix)
+        .map((shard) => router.queryShard(shard, query, { type: "linearizable" }, context)),
     );
     const revision = Revision(Math.max(...answers.map(({ value }) => value.revision)));
-    const listed = new Set(router.shardsOf(prefix));
-    const open = answers.filter(
-      ({ shard, value }) => listed.has(shard) && value.revision < revision,
-    );
+    const open = answers.filter(({ value }) => value.revision < revision);
     await Promise.all(open.map(({ shard }) => this.#close(shard, revision, context)));
     return { revision, lastMove };
   }

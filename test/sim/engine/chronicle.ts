@@ -16,7 +16,8 @@ export interface Happened {
   readonly atMs: number;
   /** Its log entry. Null if the state is possible, but was never certain. */
   readonly place: Place | null;
-  readonly isOfTransaction?: boolean;
+  /** The home shard of its transaction over shards. */
+  readonly home?: number | undefined;
   /** Whether it has found the key in another state than the change before had left. */
   readonly followsLoss?: boolean;
 }
@@ -57,7 +58,7 @@ export class Chronicle {
       });
       known.push({
         ...{ text: describeChange(event), content: record && contentOf(record), revision },
-        ...{ atMs, place, isOfTransaction: home !== undefined, followsLoss: !fits(last, previous) },
+        ...{ atMs, place, home, followsLoss: !fits(last, previous) },
       });
       this.revision = Math.max(this.revision, revision);
     }
@@ -123,7 +124,7 @@ export class Chronicle {
     const objections = [fromMs, ...times.filter((ms) => ms > fromMs && ms <= untilMs)].map((ms) => {
       for (const [key, all] of keys) {
         const next = all.find(({ atMs }) => atMs > ms);
-        const decided = all.filter((it) => it.isOfTransaction && it.revision === next?.revision);
+        const decided = all.filter((it) => it.home !== undefined && it.revision === next?.revision);
         const [states, own] = [[...statesAt(all, ms), ...decided], found.get(key) ?? null];
         if (!states.some((state) => fits(state, own))) {
           return `${key} is ${nameOf(own)} at ${ms}, not ${namesOf(states)}`;

@@ -257,7 +257,7 @@ export class Archiving implements Part {
     const isRevived = ({ place, atMs }: Happened): boolean =>
       lost.some((it) => it.place?.shard === place?.shard && atMs >= (it.place?.lostMs ?? 0));
     const changes = inside
-      .filter((change) => change.isOfTransaction || !isRevived(change))
+      .filter((change) => change.home !== undefined || !isRevived(change))
       .sort((a, b) => a.revision - b.revision);
     const lowest = Math.max(
       base.manifest.revision,

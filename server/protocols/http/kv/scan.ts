@@ -5,9 +5,9 @@ import { itemBytes, metadataBytes } from "../../../../storage/commands/queries.t
 import { safeItem } from "../deprecated/large-values.ts";
 import { itemText, jsonKey } from "../forms/json-values.ts";
 import {
+  checkedRange,
   type Listed,
   type Listing,
-  rangeOf,
   type ScanRequest,
 } from "../../../data/keyspace/listing.ts";
 import {
@@ -23,7 +23,7 @@ import { sessionHeader } from "../forms/session-token.ts";
 import { runWork } from "../../../base/runtime/long-work.ts";
 import { asServiceError } from "../kit/problems.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
-import type { Consistency } from "../../../base/api/service.ts";
+import type { Consistency, HeldPart } from "../../../base/api/service.ts";
 import {
   keyParameter,
   listParameter,
@@ -46,15 +46,15 @@ export function scanForm(kit: RouteKit) {
     ...readParameters(kit.config),
     consistency: {
       ...wordParameter(
-        "How fresh the answer must be, as for one key. With snapshot, all pages show one moment, and so never half a transaction. See docs/consistency.md.",
+        "How fresh the answer must be, as for one key. By default each page shows one moment. With snapshot, all pages show the same one. See docs/consistency.md.",
         ["linearizable", "lease", "session", "stale", "snapshot"],
         "linearizable",
       ),
       otherwise: null,
     } as Parameter<Consistency["type"] | "snapshot" | null>,
     prefix: keyParameter("Only keys that begin with these bytes.", keyBytesMax),
-    start: keyParameter("Only keys from this one on.", keyBytesMax),
-    end: keyParameter("Only keys before this one.", keyBytesMax),
+    start: keyParameter("Only keys from this one on. It begins with `prefix`.", keyBytesMax),
+    end: keyParameter("Only keys before this one. It begins with `prefix`.", keyBytesMax),
     delimiter: keyParameter(
       "Keys that share what goes up to its next occurrence after the prefix are listed once, in `prefixes`.",
       keyBytesMax,
@@ -119,15 +119,26 @@ export async function scan(
     sendJson(reply, request.exchange, 200, { items: [], count, ...rest }, links);
     return;
   }
-  const listing = await kit.keyspace.scan(range, call);
   if (wantsLines) {
-    // Read the first key before the status is sent, so that an error still gets its own status.
-    await listing.hasMore();
-    sendLines(request, reply, listing, { limit, withValues: !form.keys_only });
+    // Read the first page before the status is sent, so that an error still gets its own status.
+    const pages = { kit, call, held: call.part() };
+    sendLines(request, reply, lines(request.exchange, pages, range, await readLines(pages, range)));
     return;
   }
-  const { body, prefixes } = await readPage(request, listing, form, limit);
-  const next = (await listing.hasMore()) ? listing.position : null;
+  const room = roomOfPage(request.exchange.hold, formsOfItem);
+  const { body, prefixes, next, listing } = await kit.keyspace.page(range, call, async (each) => {
+    const body = new PageBody((item) => {
+      const text = itemText(item, !form.keys_only);
+      return form.keys_only || item.record.large === undefined
+        ? text
+        : JSON.stringify(safeItem(request, JSON.parse(text) as object));
+    });
+    const prefixes: object[] = [];
+    const next = await takePage(each, range, room, (listed) =>
+      "key" in listed ? body.add(listed) : prefixes.push(jsonKey(listed.prefix)),
+    );
+    return { body, prefixes, next, listing: each };
+  });
   const { rest, links } = endOfPage(kit, request, range, next, listing);
   const others = form.delimiter === null ? rest : { prefixes, ...rest };
   await runWork(body.pendingBytes, () =>
@@ -135,38 +146,47 @@ export async function scan(
   );
 }
 
-/** Converts the first results to JSON, until the page is full or the client has no room. */
-async function readPage(request: FastifyRequest, listing: Listing, form: ScanForm, limit: number) {
-  const body = new PageBody((item) => {
-    const text = itemText(item, !form.keys_only);
-    return form.keys_only || item.record.large === undefined
-      ? text
-      : JSON.stringify(safeItem(request, JSON.parse(text) as object));
-  });
-  const prefixes: object[] = [];
+/** Reserves memory for a page with so many bytes of keys and values, and of metadata. */
+type PageRoom = (contentBytes: number, otherBytes: number) => boolean;
+
+/**
+ * Returns the room of a page whose keys and values exist in several `forms`. A page that is read
+ * again takes the place of the earlier one.
+ */
+function roomOfPage(hold: Call["hold"], forms: number): PageRoom {
+  let heldBytes = 0;
+  return (contentBytes, otherBytes) => {
+    const missingBytes = forms * contentBytes + otherBytes - heldBytes;
+    if (missingBytes < heldAtOnceBytes) {
+      return true;
+    }
+    const hasRoom = hold(missingBytes) === null;
+    heldBytes += hasRoom ? missingBytes : 0;
+    return hasRoom;
+  };
+}
+
+/**
+ * Passes results to `add` until the page is full or the client has no room. Resolves to the
+ * position of the next page, or to null.
+ */
+async function takePage(
+  listing: Listing,
+  { limit, bytesMax }: ScanRequest,
+  room: PageRoom,
+  add: (listed: Listed) => unknown,
+): Promise<Uint8Array | null> {
   let bytes = 0;
   let count = 0;
-  let unheldBytes = 0;
+  let otherBytes = 0;
   await listing.forEach((listed) => {
     const isItem = "key" in listed;
-    const size = isItem ? listed.key.length + listed.record.value.length : listed.prefix.length;
-    if (isItem) {
-      body.add(listed);
-    } else {
-      prefixes.push(jsonKey(listed.prefix));
-    }
-    bytes += size;
-    unheldBytes += formsOfItem * size + (isItem ? metadataBytes(listed) : 0);
-    if (unheldBytes >= heldAtOnceBytes) {
-      // If the client has reached its memory limit, end the page early instead of failing.
-      if (request.exchange.hold(unheldBytes) !== null) {
-        return false;
-      }
-      unheldBytes = 0;
-    }
-    return ++count < limit && bytes < form.max_bytes;
+    add(listed);
+    bytes += isItem ? listed.key.length + listed.record.value.length : listed.prefix.length;
+    otherBytes += isItem ? metadataBytes(listed) : 0;
+    return room(bytes, otherBytes) && ++count < limit && bytes < bytesMax;
   });
-  return { body, prefixes };
+  return (await listing.hasMore()) ? listing.position : null;
 }
 
 /** Returns the fields and headers that say what a page lacks. `next` is null on the last page. */
@@ -206,7 +226,7 @@ async function rangeOfForm(
   const { consistency } = form;
   const reverse = form.reverse && !form.count;
   const cursor = form.cursor === null ? null : undirected(form.cursor, reverse);
-  const { prefix, start, end } = rangeOf(form.prefix ?? new Uint8Array(0), form.start, form.end);
+  const { prefix, start, end } = checkedRange(form.prefix ?? new Uint8Array(0), form);
   const from = (key: Uint8Array) => (reverse ? { end: key } : { start: key });
   const range = {
     prefix,
@@ -218,7 +238,6 @@ async function rangeOfForm(
     withGroups: true,
     limit,
     bytesMax: form.max_bytes,
-    readsAhead: limit === Infinity && wantsLines && form.delimiter === null,
     partial: partialOf(form, wantsLines),
   } as const;
   if (consistency !== "snapshot") {
@@ -257,16 +276,34 @@ const pieceBytes = 16 * 1024;
 /** Number of pieces that a stream and its socket keep while the client does not read. */
 const bufferedPieces = 4;
 
-interface LineOptions {
-  readonly limit: number;
-  readonly withValues: boolean;
+/** Reads the pages of a stream. `held` counts the memory of the current one. */
+interface StreamPages {
+  readonly kit: RouteKit;
+  readonly call: Call;
+  readonly held: HeldPart;
+}
+
+interface LinePage {
+  readonly results: readonly Listed[];
+  readonly next: Uint8Array | null;
+}
+
+function readLines({ kit, call, held }: StreamPages, range: ScanRequest): Promise<LinePage> {
+  held.release();
+  const room = roomOfPage(held.hold, 1);
+  const page = { ...range, limit: Math.min(range.limit, kit.config.pageItemsMax) };
+  return kit.keyspace.page(page, call, async (listing) => {
+    const results: Listed[] = [];
+    const next = await takePage(listing, page, room, (listed) => results.push(listed));
+    listing.release();
+    return { results, next };
+  });
 }
 
 function sendLines(
   request: FastifyRequest,
   reply: FastifyReply,
-  listing: Listing,
-  options: LineOptions,
+  pieces: AsyncIterable<string>,
 ): void {
   const headers = commonHeaders(request.exchange);
   const session = () => sessionHeader(request.headers, request.exchange.seen);
@@ -275,9 +312,9 @@ function sendLines(
   reply.hijack();
   reply.raw.writeHead(200, headers);
   // If the client disconnects, nothing reads this stream any more, so the scan stops.
-  Readable.from(lines(request.exchange, listing, options))
+  Readable.from(pieces)
     .once("end", () => {
-      // Later chunks may be newer than the header.
+      // Later pages may be newer than the header.
       const trailer = session();
       reply.raw.addTrailers(trailer.length === 0 ? [] : [trailer]);
     })
@@ -286,21 +323,30 @@ function sendLines(
 
 async function* lines(
   exchange: Exchange,
-  listing: Listing,
-  { limit, withValues }: LineOptions,
+  pages: StreamPages,
+  range: ScanRequest,
+  page: LinePage,
 ): AsyncGenerator<string> {
   try {
-    for (let left = limit; left > 0 && (await listing.hasMore());) {
-      const { results, bytes } = takePiece(listing, left);
-      left -= results.length;
-      exchange.holdAnswer(bytes);
-      const piece = await runWork(bytes, () =>
-        results.map((it) => lineOf(it, withValues)).join(""),
-      );
-      exchange.holdAnswer(bufferedPieces * piece.length);
-      await exchange.meter?.pace();
-      exchange.meter?.countOut(piece.length);
-      yield piece;
+    for (let limit = range.limit; ;) {
+      for (const { results, bytes } of piecesOf(page.results)) {
+        const piece = await runWork(bytes, () =>
+          results.map((it) => lineOf(it, !range.keysOnly)).join(""),
+        );
+        exchange.holdAnswer(bufferedPieces * piece.length);
+        await exchange.meter?.pace();
+        exchange.meter?.countOut(piece.length);
+        yield piece;
+      }
+      limit -= page.results.length;
+      if (page.next === null || limit === 0) {
+        return;
+      }
+      page = await readLines(pages, {
+        ...range,
+        limit,
+        [range.reverse ? "end" : "start"]: page.next,
+      });
     }
   } catch (error) {
     // The status has already been sent, so report the error in the last line.
@@ -308,15 +354,17 @@ async function* lines(
   }
 }
 
-/** Takes the results for one piece of a stream, without waiting. */
-function takePiece(listing: Listing, limit: number) {
-  const results: Listed[] = [];
-  let bytes = 0;
-  for (let listed; results.length < limit && bytes < pieceBytes && (listed = listing.take());) {
-    results.push(listed);
-    bytes += "key" in listed ? itemBytes(listed) : listed.prefix.length;
+/** Divides the results of a page into the pieces of a stream. */
+function* piecesOf(all: readonly Listed[]): Generator<{ results: Listed[]; bytes: number }> {
+  let piece = { results: new Array<Listed>(), bytes: 0 };
+  for (const listed of all) {
+    piece.results.push(listed);
+    piece.bytes += "key" in listed ? itemBytes(listed) : listed.prefix.length;
+    if (piece.bytes >= pieceBytes || listed === all.at(-1)) {
+      yield piece;
+      piece = { results: [], bytes: 0 };
+    }
   }
-  return { results, bytes };
 }
 
 function lineOf(listed: Listed, withValue: boolean): string {
