@@ -220,7 +220,7 @@ function localWorkOf(
     ...env,
     machine,
     queues: keyQueues,
-    refusesWrites: (shard) => replicas.refusesWrites(shard),
+    faultOf: (shard) => replicas.faultOf(shard),
     shortageFor: (shard, envelope) =>
       replicas.shortageFor(shard, envelope, majorities.isDiskLow(shard)),
   });

@@ -179,8 +179,9 @@ export class AttemptSender {
     if (to !== this.#options.nodeId) {
       return this.#forwardWrite(routed, to, bytes);
     }
-    return this.#options.localWrites.refusesAll(routed.shard)
-      ? Promise.resolve(this.#refused(routed, writeRefused(routed.shard)))
+    const fault = this.#options.localWrites.faultOfNamespace(routed.shard);
+    return fault !== null
+      ? Promise.resolve(this.#refused(routed, overloadOf(routed.shard, fault)))
       : this.#propose(routed, bytes, bytes.length, () => {});
   }
 

@@ -25,6 +25,14 @@ export class KeysLost extends ServiceError {
   }
 }
 
+/** The error of a request to a shard of which no replica is known to have the right rows. */
+export class WrongRows extends ServiceError {
+  constructor(shard: ShardId) {
+    const detail = `the rows of shard ${shard} are not what was written, so it serves only stale reads until a node has --accept-wrong-rows: see \`flotilla status\` and docs/damaged-disks.md#wrong-rows`;
+    super("damaged", detail, { shard });
+  }
+}
+
 /** Returns the error of a write to the only copy of a shard on a damaged disk. */
 export function writeRefused(shard: ShardId): ServiceError {
   const detail = `the only copy of shard ${shard} is on a damaged disk, so it takes no writes: ${advice}`;

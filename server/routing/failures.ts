@@ -6,7 +6,7 @@ import { stateLimits } from "../../storage/state/state-limits.ts";
 import { limitText } from "../base/api/limits.ts";
 import { clusterClosed, isOfClosedCluster } from "../base/api/restores.ts";
 import type { Majorities } from "./majorities.ts";
-import { writeRefused } from "./damage.ts";
+import { writeRefused, WrongRows } from "./damage.ts";
 
 /* The errors for requests that a shard did not serve in time. */
 
@@ -119,7 +119,10 @@ function tooManyDeadlines(shard: ShardId, bytesMax: number): ServiceError {
 }
 
 /** The resource that a shard lacks for a command. It is the payload of a response `overloaded`. */
-export type Shortage = "disk" | `deadlines ${number}` | "intact_disk";
+export type Shortage = "disk" | `deadlines ${number}` | Fault;
+
+/** What a shard lacks whose copies are all damaged or wrong. */
+export type Fault = "intact_disk" | "right_rows";
 
 const tooLarge = "too_large ";
 const atLimit = "at_limit ";
@@ -132,6 +135,9 @@ export function reasonOf(error: unknown): string | null {
   }
   if (!(error instanceof ServiceError)) {
     return null;
+  }
+  if (error instanceof WrongRows) {
+    return "right_rows" satisfies Fault;
   }
   if (error.code === "key_locked") {
     return lockedReason(error.options.extra?.["home_shard"]);
@@ -161,6 +167,9 @@ export function overloadOf(shard: ShardId, reason: string): ServiceError {
   }
   if (reason === "intact_disk") {
     return writeRefused(shard);
+  }
+  if (reason === "right_rows") {
+    return new WrongRows(shard);
   }
   return reason.startsWith(deadlines)
     ? tooManyDeadlines(shard, Number(reason.slice(deadlines.length)))

@@ -1,4 +1,5 @@
 import { firstFeatureLevel, hasFeature } from "../../cluster/feature-level.ts";
+import { hasOnlyWrongRows, hasWrongRows } from "../../cluster/multiraft/digests/wrong-rows.ts";
 import type { MultiRaft } from "../../cluster/multiraft/multi-raft.ts";
 import type { Replica } from "../../cluster/multiraft/replica/replica.ts";
 import type { ShardId, Term } from "../../cluster/types.ts";
@@ -17,7 +18,7 @@ import { runWork } from "../base/runtime/long-work.ts";
 import { Semaphore } from "../base/runtime/semaphore.ts";
 import { pause, type Timers } from "../base/runtime/timers.ts";
 import type { WorkObserver } from "../base/api/work-observer.ts";
-import { KeysLost } from "./damage.ts";
+import { KeysLost, WrongRows } from "./damage.ts";
 import { keyLocked, lockWaitMs, readNotConfirmed, tooManyReads } from "./failures.ts";
 import { maxStalenessOf, takesAnyAge } from "./forwarded-query.ts";
 import type { Majorities } from "./majorities.ts";
@@ -127,6 +128,21 @@ export class LocalReads {
     return replica !== null && replica.halt !== null && !replica.state.isTorn;
   }
 
+  /**
+   * Returns false if the replica on this node has wrong rows, so that another one must answer.
+   * Throws if there is none.
+   */
+  vouchesFor(shard: ShardId): boolean {
+    const replica = this.#options.multiRaft.replica(shard);
+    if (replica === null || !hasWrongRows(replica)) {
+      return true;
+    }
+    if (replica.raft.isLeader && hasOnlyWrongRows(replica)) {
+      throw new WrongRows(shard);
+    }
+    return false;
+  }
+
   /** Returns the term in which this node leads the shard as far as it knows, or null. */
   ledTerm(shard: ShardId): Term | null {
     const raft = this.#options.multiRaft.replica(shard)?.raft;
@@ -202,6 +218,9 @@ export class LocalReads {
     }
     const isBehindLog = replica.state.isTorn || replica.halt !== null;
     if (replica.machine !== machine || (isBehindLog && !this.isLastResort(shard, consistency))) {
+      return null;
+    }
+    if (!takesAnyAge(consistency) && !isAboutLoad(query) && !this.vouchesFor(shard)) {
       return null;
     }
     try {

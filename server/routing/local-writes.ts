@@ -5,7 +5,7 @@ import { DamagedRead } from "../../storage/disk/lost-ranges.ts";
 import type { KvStateMachine } from "../../storage/machine/kv-state-machine.ts";
 import { noEstimate } from "../../storage/machine/stored-bytes.ts";
 import type { ServiceError } from "../base/api/errors.ts";
-import { lockWaitMs, type Shortage } from "./failures.ts";
+import { type Fault, lockWaitMs, type Shortage } from "./failures.ts";
 import type { KeyQueues, QueueVerdict } from "./key-queues.ts";
 import { bytesHeldFor, weightOf } from "./routed-write.ts";
 
@@ -17,8 +17,8 @@ interface LocalWritesOptions {
     shard: ShardId,
     envelope: Omit<CommandEnvelope, "request">,
   ) => Shortage | null;
-  /** Returns whether this node has the only copy of a shard, on a damaged disk. */
-  readonly refusesWrites: (shard: ShardId) => boolean;
+  /** Returns why a shard takes no change of its data on this node, or null. */
+  readonly faultOf: (shard: ShardId) => Fault | null;
   readonly clock: () => number;
 }
 
@@ -59,9 +59,9 @@ export class LocalWrites {
     this.#options = options;
   }
 
-  /** Returns whether a namespace takes no writes, because its only copy is on a damaged disk. */
-  refusesAll(shard: ShardId): boolean {
-    return isNamespace(shard) && this.#options.refusesWrites(shard);
+  /** Returns why a namespace takes no writes on this node, or null. */
+  faultOfNamespace(shard: ShardId): Fault | null {
+    return isNamespace(shard) ? this.#options.faultOf(shard) : null;
   }
 
   /** Returns a promise only if the write has to wait. */

@@ -160,8 +160,9 @@ export class RequestServer {
     try {
       if (opaque !== null) {
         opaque.check(payload);
-        if (localWrites.refusesAll(shard)) {
-          return { type: "overloaded", shortage: "intact_disk" };
+        const shortage = localWrites.faultOfNamespace(shard);
+        if (shortage !== null) {
+          return { type: "overloaded", shortage };
         }
         const error = holding.hold(bytesHeldFor(payload.length));
         return error === null

@@ -42,6 +42,8 @@ export interface Membership {
   readonly admittedEpoch: number;
   /** The highest feature level that the cluster has had while this directory was in use. */
   readonly featureLevel: FeatureLevel;
+  /** The shards whose rows were found to be wrong, each with its difference to the digest. */
+  readonly wrongRows?: Readonly<Record<number, string>> | undefined;
 }
 
 /** Membership of a new directory. */
@@ -133,9 +135,10 @@ async function publish(
     clusterId: identity.clusterId,
     founders: Object.fromEntries(identity.founders),
     incarnation: identity.incarnation,
-    // Usually both fields are left out.
+    // Usually these fields are left out.
     ...(identity.accepted === null ? {} : { accepted: writeProposal(identity.accepted) }),
     ...(identity.admittedEpoch === 0 ? {} : { admittedEpoch: identity.admittedEpoch }),
+    ...(identity.wrongRows === undefined ? {} : { wrongRows: identity.wrongRows }),
   };
   const text = JSON.stringify({ ...fields, checksum: checksumOf(fields) }, null, 2);
   try {
@@ -229,6 +232,8 @@ function fieldsOf(fields: Record<string, unknown>): StoredIdentity | null {
     accepted: proposal,
     admittedEpoch,
     featureLevel,
+    // The checksum of the file vouches for its form.
+    ...("wrongRows" in fields && { wrongRows: fields["wrongRows"] as Membership["wrongRows"] }),
   };
 }
 

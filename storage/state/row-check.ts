@@ -75,6 +75,11 @@ export class RowCheck implements RowVerdict {
     this.#difference = difference;
   };
 
+  /** Takes the `mismatch` that an earlier process has found, unless the rows are new. */
+  recall(mismatch: string): void {
+    this.#difference ??= digestOf(mismatch);
+  }
+
   /** Accepts the rows as they are, by replacing the state's digest with theirs. */
   accept(): void {
     const { digest, adopt } = this.#state;

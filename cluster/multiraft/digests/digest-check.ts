@@ -70,6 +70,7 @@ export class DigestCheck {
         // No voter with correct rows can take over, as may happen after a recovery.
         replica.returnToService();
       }
+      replica.lacksTakeover = isWrong && !replica.isOutOfService;
     }
     this.#compareIn -= elapsedTicks;
     if (this.#compareIn > 0) {

@@ -26,6 +26,11 @@ export function hasWrongRows({ machine }: Replica): boolean {
   return typeof machine.rows?.mismatch === "string";
 }
 
+/** Returns whether a replica has wrong rows, and no voter that may be right takes over. */
+export function hasOnlyWrongRows(replica: Replica): boolean {
+  return hasWrongRows(replica) && (replica.lacksTakeover || !replica.hasOtherVoters);
+}
+
 /**
  * Returns the report that a wrong or halted replica sends in place of a digest. Releases up to
  * 0.5.0 treat it as a digest that differs from all others, and release 0.6.0 treats a halt as wrong

@@ -128,6 +128,8 @@ export class Replica {
   isDamaged = false;
   /** Whether it is out of service only because of damaged or wrong rows. Its log is complete. */
   isSuspended = false;
+  /** Whether its rows are wrong, and no other voter was found to serve in its place. */
+  lacksTakeover = false;
   /** Whether the cluster map wants this replica. True as long as there is no map. */
   isWanted = true;
   /** Whether a leader of a newer era has appeared, whose snapshot will replace this replica. */

@@ -251,7 +251,7 @@ const table = {
   }),
   acceptWrongRows: optionalText({
     section: scrubbing,
-    help: "Go on with rows that do not match their digest, if no other replica is right. The finding wrong_rows has the value, which fits only that fault",
+    help: "Serve rows that do not match their digest, if no other replica is right. The finding wrong_rows has the value, which fits only that fault",
     otherwise: "none",
     allowed: "differences of 16 hex digits, separated by commas",
     check: (written) => /^[0-9a-f]{16}(,[0-9a-f]{16})*$/.test(written),

@@ -22,7 +22,7 @@ interface NamespaceReplicasOptions {
   readonly machine: (shard: ShardId) => NamespaceMachine | null;
   readonly localReads: () => Pick<
     LocalReads,
-    "hosts" | "keepsUp" | "servesHalted" | "confirm" | "ledTerm"
+    "hosts" | "keepsUp" | "servesHalted" | "vouchesFor" | "confirm" | "ledTerm"
   >;
   readonly clock: () => number;
   readonly timers: Timers;
@@ -89,6 +89,13 @@ export class NamespaceReplicas implements NamespaceAnswerer {
     }
     if (query.type === "renew" || query.type === "lease" || query.type === "leases") {
       return this.#askLeader(shard, before, question, deadlineMs);
+    }
+    if (
+      isConfirmed &&
+      (query.type === "page" || query.type === "verdict") &&
+      !localReads().vouchesFor(shard)
+    ) {
+      return null;
     }
     const reached = query.type === "events" ? before.completeRevision : before.ownRevision;
     const isBehind = reached < revisionMin;

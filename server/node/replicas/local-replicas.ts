@@ -6,11 +6,7 @@ import type {
 } from "../../../cluster/multiraft/interfaces/options.ts";
 import type { StateMachine } from "../../../cluster/multiraft/interfaces/state-machine.ts";
 import type { TermStore } from "../../../cluster/multiraft/interfaces/term-history.ts";
-import {
-  type FeatureLevel,
-  firstFeatureLevel,
-  hasFeature,
-} from "../../../cluster/feature-level.ts";
+import { firstFeatureLevel, hasFeature } from "../../../cluster/feature-level.ts";
 import type { Replica } from "../../../cluster/multiraft/replica/replica.ts";
 import type { ClusterMap, ArchiverRecord } from "../../../cluster/sharding/cluster-map.ts";
 import { lastMoveOf } from "../../../cluster/sharding/shard-changes.ts";
@@ -30,10 +26,14 @@ import { NamespaceMachine } from "../../../storage/namespace/namespace-machine.t
 import { RowCache } from "../../../storage/state/row-cache.ts";
 import { stateLimits } from "../../../storage/state/state-limits.ts";
 import type { Config } from "../../base/config/config.ts";
-import type { Shortage } from "../../routing/failures.ts";
+import { hasOnlyWrongRows } from "../../../cluster/multiraft/digests/wrong-rows.ts";
+import type { Fault, Shortage } from "../../routing/failures.ts";
 import type { NodeEnv, NodeReplicas } from "../../routing/node-core.ts";
 import type { WatchHub } from "../../data/watch/hub.ts";
 import { archiverOf } from "../../base/config/backups.ts";
+import type { Membership } from "../../../storage/directory/identity-file.ts";
+import { RowCheck } from "../../../storage/state/row-check.ts";
+import { isAccepted } from "./row-scrub.ts";
 import { FeedStamps } from "./feed-stamps.ts";
 import { raiseOf } from "./revision-raise.ts";
 
@@ -45,7 +45,7 @@ export interface ReplicasHome {
   readonly log?: Database;
   readonly turnMarker: TurnMarker | null;
   readonly terms?: TermStore;
-  readonly identity?: { readonly featureLevel: FeatureLevel };
+  readonly identity?: Pick<Membership, "featureLevel" | "wrongRows">;
   readonly damage: KnownDamage & { readonly isFound?: boolean };
   /** The free disk space for the long log. Omitted if the disk cannot become full. */
   readonly space?: { readonly longLogBytes: number };
@@ -125,7 +125,7 @@ export class LocalReplicas implements NodeReplicas {
       longLog: this.store.longLog,
       terms: options.home.terms,
       revisionJumpOf: (shard) => this.#raiseOf(shard),
-      openStateMachine: (shard) => this.#open(shard),
+      openStateMachine: (shard) => this.#withKnownRows(shard, this.#open(shard)),
       transport,
       encodePayload: (floor, commands, shard) =>
         encodeEntryPayload(floor, commands, this.stamps.of(shard)),
@@ -214,14 +214,24 @@ export class LocalReplicas implements NodeReplicas {
     );
   }
 
+  /** Returns why a shard takes no change of its data on this node, or null. */
+  faultOf(shard: ShardId): Fault | null {
+    if (this.refusesWrites(shard)) {
+      return "intact_disk";
+    }
+    const replica = shard === metaShard ? null : this.multiRaft.replica(shard);
+    return replica !== null && hasOnlyWrongRows(replica) ? "right_rows" : null;
+  }
+
   /** Returns what a shard lacks to apply a command, or null. Only its leader knows for sure. */
   shortageFor(
     shard: ShardId,
     envelope: Omit<CommandEnvelope, "request">,
     isDiskLow: boolean,
   ): Shortage | null {
-    if (this.refusesWrites(shard) && changesData(envelope.command)) {
-      return "intact_disk";
+    const fault = this.faultOf(shard);
+    if (fault !== null && changesData(envelope.command)) {
+      return fault;
     }
     const isLeader = this.multiRaft.replica(shard)?.raft.isLeader === true;
     const machine = isLeader ? this.machine(shard) : null;
@@ -311,6 +321,17 @@ export class LocalReplicas implements NodeReplicas {
       stamp: () => this.stamps.of(shard),
       onRevision: (revision) => namespaces?.reached(shard, revision),
     });
+  }
+
+  /** A restart must not make wrong rows look right until they have been compared again. */
+  #withKnownRows(shard: ShardId, machine: StateMachine): StateMachine {
+    const { home, config } = this.#options;
+    const difference = home.identity?.wrongRows?.[shard];
+    const { rows } = machine;
+    if (difference !== undefined && rows instanceof RowCheck && !isAccepted(config, difference)) {
+      rows.recall(difference);
+    }
+    return machine;
   }
 
   #open(shard: ShardId): StateMachine {

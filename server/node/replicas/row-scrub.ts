@@ -2,6 +2,7 @@ import { hasFeature } from "../../../cluster/feature-level.ts";
 import type { Replica } from "../../../cluster/multiraft/replica/replica.ts";
 import { isConfinedDamage } from "../../../cluster/multiraft/replica/confined-damage.ts";
 import type { ShardId } from "../../../cluster/types.ts";
+import type { Membership } from "../../../storage/directory/identity-file.ts";
 import { RowCheck, type RowPass } from "../../../storage/state/row-check.ts";
 import type { Config } from "../../base/config/config.ts";
 import type { Log } from "../../base/runtime/log.ts";
@@ -9,6 +10,10 @@ import type { Router } from "../../routing/router.ts";
 
 interface RowScrubOptions {
   readonly config: Pick<Config, "scrubInterval" | "scrubBytesPerSecond" | "acceptWrongRows">;
+  readonly home: {
+    readonly identity: Pick<Membership, "wrongRows">;
+    remember(changes: Partial<Membership>): Promise<void>;
+  };
   readonly replicas: () => Iterable<Replica>;
   readonly router: Pick<Router, "hasTable" | "featureLevel">;
   /** Called when a replica has a new digest, which must reach the disk. */
@@ -40,6 +45,11 @@ const stepRows = { min: 64, max: 1024 };
 /** Pause after an error, such as a lack of file descriptors. */
 const retryMs = 60_000;
 
+/** Returns whether an operator has accepted rows with this difference. */
+export function isAccepted(config: Pick<Config, "acceptWrongRows">, difference: string): boolean {
+  return config.acceptWrongRows?.split(",").includes(difference) === true;
+}
+
 /**
  * Compares the rows of each replica with its digest: after the start, and then at the interval of
  * scrubbing. cluster/multiraft replaces a wrong replica, if another one is right.
@@ -52,6 +62,8 @@ export class RowScrub {
   #running: Running | null = null;
   #isStepping = false;
   #hasReportedAll = false;
+  /** The time from which the next verdict may be stored. */
+  #rememberFromMs = 0;
   /** The bytes that the rate allows now. Negative after large rows. */
   #allowedBytes = 0;
   #lastTickMs: number | null = null;
@@ -82,6 +94,7 @@ export class RowScrub {
       const check = replica.machine.rows;
       if (check instanceof RowCheck) {
         this.#judge(replica, check);
+        this.#remember(replica.shard, check);
         const mayRun = !replica.isDamaged && (canReplace || !replica.hasOtherVoters);
         due ??= mayRun && nowMs >= this.#dueMsOf(check) ? { replica, check } : null;
       }
@@ -92,6 +105,25 @@ export class RowScrub {
         void this.#step(this.#running);
       }
     }
+  }
+
+  /** Keeps the verdict in the data directory, for the next start. */
+  #remember(shard: ShardId, { mismatch, isVerified }: RowCheck): void {
+    const { home, log, clock } = this.#options;
+    const isNews = (home.identity.wrongRows?.[shard] ?? null) !== mismatch;
+    if (!isNews || (mismatch === null && !isVerified) || clock() < this.#rememberFromMs) {
+      return;
+    }
+    const { [shard]: _, ...others } = home.identity.wrongRows ?? {};
+    const all = mismatch === null ? others : { ...others, [shard]: mismatch };
+    this.#rememberFromMs = Infinity;
+    home.remember({ wrongRows: Object.keys(all).length === 0 ? undefined : all }).then(
+      () => (this.#rememberFromMs = 0),
+      (error: unknown) => {
+        this.#rememberFromMs = clock() + retryMs;
+        log.error({ shard, error }, "the verdict on the rows of a replica could not be stored");
+      },
+    );
   }
 
   #dueMsOf(check: RowCheck): number {
@@ -147,7 +179,7 @@ export class RowScrub {
     if (difference === null || this.#reported.has(check)) {
       return;
     }
-    if (config.acceptWrongRows?.split(",").includes(difference) === true) {
+    if (isAccepted(config, difference)) {
       check.accept();
       onAccepted(shard);
       log.warn({ shard, difference }, "accepted the rows of a replica as they are");

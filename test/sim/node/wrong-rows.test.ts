@@ -117,27 +117,59 @@ test("a leader sends no wrong rows to a replica that needs a snapshot", async ()
 });
 
 for (const nodes of [1, 3]) {
-  test(`if all ${nodes} replicas are wrong, they serve on until an operator accepts the rows`, async () => {
+  test(`if all ${nodes} replicas are wrong, they serve only stale reads until an operator accepts the rows`, async () => {
     const cluster = await withReturnedKey(nodes, (leader, followers) => [leader, ...followers]);
     await cluster.until(() => cluster.nodes.every((it) => it.rowScrub.wrongReplicas()[0]), 30_000);
     await cluster.pass(30_000);
-    await execute(cluster, make.put("c", "later"));
+    const refusesAllButStale = async (): Promise<void> => {
+      for (const { id } of cluster.machines) {
+        const key = Buffer.from("b");
+        const codeOf = (work: (node: ClusterNode) => Promise<unknown>) =>
+          cluster.run(
+            id,
+            (node) =>
+              work(node).then(
+                () => "ok",
+                ({ code }) => code,
+              ),
+            60_000,
+          );
+        const read = (type: "stale" | "lease" | "linearizable") =>
+          codeOf(({ router }) =>
+            router.query(key, { type: "get", key }, { type }, cluster.context(id)),
+          );
+        const written = await codeOf(({ router }) =>
+          router.execute(key, make.put("b", "later"), cluster.context(id), null),
+        );
+        assert.deepEqual(
+          [written, await read("linearizable"), await read("lease"), await read("stale")],
+          ["damaged", "damaged", "damaged", "ok"],
+        );
+      }
+    };
+    await refusesAllButStale();
     assert.equal(await backUp(cluster), "fails");
     const difference = cluster.node("n1").rowScrub.wrongReplicas()[0]?.difference ?? "";
-    const restart = async (acceptWrongRows: string | null): Promise<void> => {
+    const restart = async (acceptWrongRows: string | null, settings = {}): Promise<void> => {
       cluster.machine("n1").end("killed");
-      cluster.machine("n1").configure({ acceptWrongRows });
+      cluster
+        .machine("n1")
+        .configure({ acceptWrongRows, scrubBytesPerSecond: 2 ** 24, ...settings });
       await cluster.machine("n1").start();
       await cluster.until(() => cluster.machines.every(isSettled), 30_000);
       await cluster.pass(5000);
     };
-    await restart("0123456789abcdef");
+    // This process never gets to compare its rows.
+    await restart("0123456789abcdef", { scrubBytesPerSecond: 1 });
+    await refusesAllButStale();
     assert.deepEqual(cluster.node("n1").rowScrub.wrongReplicas(), [{ shard, difference }]);
     await restart(difference);
     await cluster.until(() => isWhole(cluster), 60_000);
     await restart(null);
     await cluster.pass(30_000);
     assert.ok(isWhole(cluster));
+    assert.equal(cluster.machine("n1").home?.identity.wrongRows, undefined);
+    await execute(cluster, make.put("c", "later"));
     assert.equal(await backUp(cluster), "a,b,c");
     await execute(cluster, make.delete("b"));
     assert.equal(await backUp(cluster), "a,c");
@@ -161,17 +193,20 @@ test("a wrong replica keeps its vote while the shard needs it", async () => {
 
 test("wrong replicas do not wait for a voter that needs a snapshot", async () => {
   const shortLog = { logRetainedEntries: 10, logDiskBytes: 0 };
-  const cluster = await withReturnedKey(3, () => ["n1", "n2"], 10_000, shortLog);
+  const cluster = await withReturnedKey(3, () => ["n1", "n2"], 60_000, shortLog);
   cluster.machine("n3").end("killed");
-  await cluster.until(() => cluster.nodes.every((it) => it.rowScrub.wrongReplicas()[0]), 30_000);
   for (let at = 0; at < 300; at++) {
     await execute(cluster, make.put("c", "x".repeat(1000)));
   }
+  await cluster.until(() => cluster.nodes.every((it) => it.rowScrub.wrongReplicas()[0]), 90_000);
   await cluster.pass(30_000);
   await cluster.machine("n3").start();
-  for (const key of ["d", "e"]) {
+  const put = make.put("d", "later");
+  for (let round = 0; round < 2; round++) {
     await cluster.pass(20_000);
-    await execute(cluster, make.put(key, "later"));
+    const write = ({ router }: ClusterNode) =>
+      router.execute(put.key, put, cluster.context("n1"), null).catch(({ code }) => code);
+    assert.equal(await cluster.run("n1", write, 60_000), "damaged");
   }
   assert.equal(nodesWithB(cluster), 2);
 });
