@@ -49,7 +49,12 @@ export type {
   WaitForJobOptions,
   ClusterUsage,
 } from "../calls/admin/cluster-admin.ts";
-export type { NamespaceAdmin, NamespaceInfo, NamespaceOptions } from "../calls/admin/namespaces.ts";
+export type {
+  NamespaceAdmin,
+  NamespaceInfo,
+  NamespaceListOptions,
+  NamespaceOptions,
+} from "../calls/admin/namespaces.ts";
 export type {
   TerraformRestoreOptions,
   TerraformStates,

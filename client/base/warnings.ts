@@ -7,12 +7,3 @@ export function warnOnce(text: string): void {
     console.warn(`flotilla: ${text}`);
   }
 }
-
-/** Warns if a list comes from a node that could not confirm it. */
-export function warnIfStale(answer: Readonly<Record<string, unknown>>, what: string): void {
-  if (answer["is_stale"] === true) {
-    warnOnce(
-      `this list of ${what} may be old, because the node cannot reach a majority of shard 0`,
-    );
-  }
-}

@@ -1,5 +1,8 @@
 const options = { "--dry-run": "only show what would move" };
 
+/** The option of the lists that shard 0 keeps. */
+export const ownCopy = { "--stale": "without a majority of shard 0, show the node's own copy" };
+
 /** The commands that change the shards, the replication factor and the leader zones. */
 export const shardCommands = [
   {
@@ -64,6 +67,7 @@ export const namespaceCommands = [
   {
     usage: "namespace list",
     summary: "list all namespaces with their sizes and settings",
+    options: ownCopy,
     examples: ["flotilla namespace list"],
     load: async () => (await import("./changes/namespaces.ts")).list,
   },

@@ -1,6 +1,6 @@
 import { backupCommands, historyCommands } from "./backup-commands.ts";
 import type { Input } from "./base/input.ts";
-import { namespaceCommands, shardCommands } from "./cluster-commands.ts";
+import { namespaceCommands, ownCopy, shardCommands } from "./cluster-commands.ts";
 import type { Connection } from "./connect/settings.ts";
 
 /** One command, as `--help` shows it. */
@@ -476,6 +476,7 @@ const accessCommands: readonly CommandDescription[] = [
   {
     usage: "role list",
     summary: "list all roles except admin, which may do everything",
+    options: ownCopy,
     examples: ["flotilla role list"],
     load: async () => (await import("./access/access.ts")).listRoles,
   },
@@ -508,6 +509,7 @@ const accessCommands: readonly CommandDescription[] = [
   {
     usage: "login list [user]",
     summary: "list the login rules of a user, or of all users",
+    options: ownCopy,
     examples: ["flotilla login list"],
     load: async () => (await import("./access/access.ts")).listLogins,
   },
@@ -520,6 +522,7 @@ const accessCommands: readonly CommandDescription[] = [
   {
     usage: "user list",
     summary: "list all users",
+    options: ownCopy,
     examples: ["flotilla user list"],
     load: async () => (await import("./access/access.ts")).listUsers,
   },

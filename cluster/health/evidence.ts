@@ -147,8 +147,6 @@ export interface NodeFacts {
   readonly issuers?: readonly IssuerFacts[];
   /** Whether it refuses clients because of `--revocation-delay-max`. Earlier releases omit it. */
   readonly isAccessLapsed?: boolean;
-  /** An example from the shards that it leads. Absent if there is none. */
-  readonly exposedKey?: ExposedKey | undefined;
 }
 
 /** A replica whose log entry has thrown an exception. */
@@ -163,13 +161,6 @@ export interface FailingShard {
   readonly shard: number;
   /** Class of the exception. */
   readonly error: string;
-}
-
-/** A native key that the grant of a role for a namespace opens, too. */
-export interface ExposedKey {
-  readonly key: string;
-  readonly role: string;
-  readonly prefix: string;
 }
 
 /** The state of an issuer of JWTs on one node. */

@@ -226,7 +226,7 @@ export const rules = {
     find: forEachNode(({ wrongReplicas = [] }, id) =>
       when(wrongReplicas.length > 0, [
         `The rows of ${wrongReplicas.map(({ shard }) => `shard ${shard}`).join(", ")} on ${id} are not what was written: deleted keys or old values may be back.`,
-        `If another replica is right, it replaces these rows by itself. Otherwise backups fail: read docs/damaged-disks.md#wrong-rows, and restart ${id} with \`--accept-wrong-rows ${wrongReplicas.map(({ difference }) => difference).join(",")}\`.`,
+        `If another replica is right, it replaces these rows by itself. Otherwise it serves only stale reads, and backups fail: read docs/damaged-disks.md#wrong-rows, and restart ${id} with \`--accept-wrong-rows ${wrongReplicas.map(({ difference }) => difference).join(",")}\`.`,
       ]),
     ),
   },
@@ -423,27 +423,13 @@ export const rules = {
   },
   access_lapsed: {
     level: "risk",
-    meaning: "A node serves no client, because it may have missed the revocation of a token",
+    meaning: "A node serves no keys, because it may have missed the revocation of a token",
     find: forEachNode(({ isAccessLapsed }, id) =>
       when(isAccessLapsed === true, [
-        `${id} serves no client, because shard 0 has not confirmed its users within \`--revocation-delay-max\`.`,
+        `${id} serves no keys, because shard 0 has not confirmed its users within \`--revocation-delay-max\`.`,
         `Check the disk of ${id} and its links to the other nodes, and run \`flotilla status\` again.`,
       ]),
     ),
-  },
-  native_keys_exposed: {
-    level: "risk",
-    meaning: "A grant for a namespace also opens native keys whose names begin with its prefix",
-    namesKeys: true,
-    find: ({ facts }) => {
-      const all = [...facts.values()].flatMap(({ exposedKey }) => exposedKey ?? []);
-      return [...new Map(all.map((it) => [it.prefix, it])).values()].map(
-        ({ key, role, prefix }): FindingText => [
-          `The grant of the role ${role} for ${JSON.stringify(prefix)} also opens native keys, such as ${JSON.stringify(key)}.`,
-          "List the keys of this prefix with `flotilla ls`. Give them other names, or delete them.",
-        ],
-      );
-    },
   },
   issuer_unreachable: {
     level: "risk",

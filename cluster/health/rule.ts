@@ -14,8 +14,6 @@ export interface FindingRule {
   readonly meaning: string;
   /** The alert in deploy/prometheus that fires if the finding lasts. */
   readonly alert?: string;
-  /** Whether its findings name keys, which only administrators may see. */
-  readonly namesKeys?: true;
   readonly find: (situation: Situation) => readonly FindingText[];
 }
 

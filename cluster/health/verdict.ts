@@ -36,21 +36,6 @@ export interface ClusterHealth extends Verdict {
 const table: ReadonlyMap<string, FindingRule> = new Map(Object.entries(rules));
 const order = ["problem", "notice", "risk"];
 
-/** Returns a verdict for a client that may not see the names of keys. */
-export function withoutKeys<Whole extends Verdict>(verdict: Whole): Whole {
-  const findings = verdict.findings.map((finding) => {
-    const rule = table.get(finding.code);
-    return rule?.namesKeys === true
-      ? {
-          ...finding,
-          detail: `${rule.meaning}.`,
-          next: "Ask an administrator to run `flotilla status`.",
-        }
-      : finding;
-  });
-  return { ...verdict, findings };
-}
-
 /** Returns the severity of the findings of a rule. */
 export function severityOf({ level }: FindingRule): Finding["severity"] {
   return level === "outage" ? "problem" : level;

@@ -177,7 +177,6 @@ function tick(node: Parts, options: ClusterNodeOptions, elapsedTicks: number): v
   node.finisher.tick();
   node.collector.tick();
   node.queueCensus.tick();
-  node.exposedKeys.tick();
   node.access.tick();
   node.restorer.tick();
   node.namespaces.tick();

@@ -11,7 +11,6 @@ import { checkDiskSpace } from "../data/large/disk-space.ts";
 import { Transfers } from "../data/large/transfers.ts";
 import { UploadCleanup } from "../data/large/upload-cleanup.ts";
 import { LockRequests } from "../data/locks/lock-requests.ts";
-import { ExposedKeys } from "../data/namespaces/exposed-keys.ts";
 import { listJobs } from "../data/queues/job-list.ts";
 import { QueueCensus } from "../data/queues/queue-census.ts";
 import { QueueService } from "../data/queues/queues.ts";
@@ -39,7 +38,6 @@ export interface DataParts {
   readonly keyspace: Keyspace;
   readonly queues: QueueService;
   readonly queueCensus: QueueCensus;
-  readonly exposedKeys: ExposedKeys;
 }
 
 /** Interval at which idle watchers receive their current position. */
@@ -117,18 +115,8 @@ export function buildData(
   });
   const takes = new TakeRequests({ ...env, node: { router, watches } });
   const queues = new QueueService({ keyspace, takes, work: env.work });
-  const lookouts = { queueCensus: censusOf(core, keyspace), exposedKeys: exposedKeysOf(core) };
-  return { watches, finisher, collector, keyspace, queues, ...lookouts };
-}
-
-function exposedKeysOf({ env, meta, access, replicas, localReads }: WholeCore): ExposedKeys {
-  return new ExposedKeys({
-    access,
-    namespaces: () => meta.newestMap?.shards.flatMap((it) => it.namespace?.name ?? []) ?? [],
-    ledShards: () => [...replicas.led(() => null)].map(([shard]) => shard),
-    localReads,
-    clock: env.clock,
-  });
+  const queueCensus = censusOf(core, keyspace);
+  return { watches, finisher, collector, keyspace, queues, queueCensus };
 }
 
 /** The leader of the meta shard counts, so that a cluster has each series once. */

@@ -167,7 +167,9 @@ for (const [what, fault, options] of faults) {
     const slowest = refusals.splice(0).toSorted((a, b) => b.ms - a.ms);
     context.diagnostic(`${slowest.length} refusals: ${JSON.stringify(slowest.slice(0, 3))}`);
     for (const list of ["users", "roles", "namespaces"]) {
-      const { text } = await scene.ask(0, [`GET /v1/${list}`]);
+      const current = await scene.ask(0, [`GET /v1/${list}`]);
+      assert.equal(current.text.includes("consistency=stale"), fault.kind === "meta", list);
+      const { text } = await scene.ask(0, [`GET /v1/${list}?consistency=stale`]);
       assert.equal(JSON.parse(text).is_stale, fault.kind === "meta" || undefined, list);
     }
   });

@@ -40,15 +40,25 @@ test("a protected cluster shows and bounds what a token opens", async (context) 
   const range = { key: btoa("k"), serializable: true };
   assert.equal((await send(token, "POST", `${etcd}/v3/kv/range`, range)).status, 200);
 
-  await context.test("only administrators see the name of an exposed key", async () => {
-    await text(admin, "PUT", "kv/namespaces/default/payroll", {});
-    const health = await eventually("the finding", limits.settleMs, async () => {
-      const answer = await text(admin, "GET", "health");
-      return answer.includes("native_keys_exposed") ? answer : null;
-    });
-    assert.match(health, /role app .*namespaces.default.payroll/);
-    const concealed = await text(token, "GET", "health");
-    assert.deepEqual([/keys_exposed/.test(concealed), /payroll/.test(concealed)], [true, false]);
+  await context.test("a grant for a namespace opens no native key", async () => {
+    const key = "namespaces/default/payroll";
+    assert.equal((await send(admin, "PUT", `kv/${key}`, {})).status, 201);
+    const requests: readonly [string, string, object?][] = [
+      ["GET", `kv/${key}`],
+      ["PUT", `kv/${key}`, {}],
+      ["DELETE", `kv/${key}`],
+      ["GET", "kv?prefix=namespaces/default/"],
+      ["GET", "kv?prefix=namespaces/default/&count=1"],
+      ["GET", `kv?start=${key}&end=${key}z`],
+      ["DELETE", "kv?prefix=namespaces/default/"],
+      ["GET", "watch?prefix=namespaces/default/"],
+      ["POST", `locks/${key}`, { owner: "a", ttl: "5s" }],
+      ["POST", "queues/namespaces/default/?ttl=5s"],
+      ["POST", "txn", { success: [{ op: "get", key }] }],
+    ];
+    for (const request of requests) {
+      assert.match(await text(token, ...request), /forbidden.*rename this native key/s, request[1]);
+    }
   });
 
   await context.test(
@@ -73,9 +83,7 @@ test("a protected cluster shows and bounds what a token opens", async (context) 
       const requests: readonly Parameters<typeof send>[] = [
         [token, "GET", stale],
         [token, "GET", "watch?prefix=app/"],
-        [token, "GET", "access"],
-        [token, "GET", `${url}/metrics`],
-        [admin, "GET", "users"],
+        [admin, "GET", "users?consistency=stale"],
         [token, "GET", `${etcd}/metrics`],
         [token, "POST", `${etcd}/v3/kv/range`, range],
         [token, "POST", `${etcd}/v3/maintenance/status`, {}],
@@ -84,6 +92,10 @@ test("a protected cluster shows and bounds what a token opens", async (context) 
       for (const request of requests) {
         assert.equal((await send(...request)).status, 503, request[2]);
       }
+      for (const target of ["access", "cluster", "health", "jobs", `${url}/metrics`]) {
+        assert.equal((await send(token, "GET", target)).status, 200, target);
+      }
+      assert.match(await text(admin, "GET", "recovery/plan"), /survivor/);
       const session = connect(etcd);
       context.after(() => session.destroy());
       const frame = frameOf("RangeRequest", { key: Buffer.from("k"), serializable: true });

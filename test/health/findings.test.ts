@@ -466,11 +466,6 @@ const cases: Record<string, [Scene, string, RegExp?, RegExp?]> = {
   ],
   "an expired certificate": [{ facts: { certificateMs: -1 } }, "warning certificate_expired"],
   "lapsed users": [{ facts: { isAccessLapsed: true } }, "healthy access_lapsed", /n2 serves no/],
-  "a native key under a grant for a namespace": [
-    { facts: { exposedKey: { key: "namespaces/a/k", role: "app", prefix: "namespaces/a/" } } },
-    "healthy native_keys_exposed",
-    /role app .* such as "namespaces.a.k"/,
-  ],
   "a limited user": [{ facts: { limitedUsers: ["shop"] } }, "healthy user_limited", /of shop have/],
   "an issuer that is down, and that only one node has": [
     {

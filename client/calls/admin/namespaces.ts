@@ -7,7 +7,12 @@ import { segmentOf } from "../../connection/http/path-names.ts";
 import * as wire from "../../connection/http/wire.ts";
 import { checkName, checkOptions } from "../shared/checks.ts";
 import { callOptionsOf } from "../shared/options.ts";
-import { warnIfStale } from "../../base/warnings.ts";
+
+/** Options of `namespaces.list`. */
+export interface NamespaceListOptions extends CallOptions {
+  /** With `stale`, a node that cannot reach a majority of shard 0 answers from its own copy. */
+  readonly consistency?: "linearizable" | "stale" | undefined;
+}
 
 /** Options of `namespaces.create`. A setting that is left out stays as it is. */
 export interface NamespaceOptions extends CallOptions {
@@ -50,13 +55,12 @@ export class NamespaceAdmin {
   }
 
   /** Returns all namespaces by name. */
-  async list(options: CallOptions = {}): Promise<NamespaceInfo[]> {
+  async list(options: NamespaceListOptions = {}): Promise<NamespaceInfo[]> {
     checkOptions("namespaces.list", options);
-    const request = { method: "GET", path: wire.paths.namespaces } as const;
+    const query = { consistency: options.consistency };
+    const request = { method: "GET", path: wire.paths.namespaces, query } as const;
     const { body } = await send(this.#caller, request, options);
-    const answer = wire.parseDocument(body);
-    warnIfStale(answer, "namespaces");
-    return wire.listOf(answer["namespaces"]).map(infoOf);
+    return wire.listOf(wire.parseDocument(body)["namespaces"]).map(infoOf);
   }
 
   /** Deletes a namespace with all its keys. Resolves to false if there certainly was none. */

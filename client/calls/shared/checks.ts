@@ -156,7 +156,7 @@ const optionsByMethod = {
   waitForJob: { ...call, onProgress: "function" },
   cancelJob: call,
   "namespaces.create": { ...call, quotaBytes: "integer", history: "any" },
-  "namespaces.list": call,
+  "namespaces.list": { ...call, consistency: "string" },
   "namespaces.delete": call,
   "terraform.versions": call,
   "terraform.restore": { ...call, idempotencyKey: "string", lockId: "string" },

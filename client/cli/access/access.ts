@@ -23,7 +23,6 @@ import {
   write,
 } from "../base/output.ts";
 import type { Connection } from "../connect/settings.ts";
-import { warnIfStale } from "../../base/warnings.ts";
 
 type User = CamelCased<typeof userSchema>;
 
@@ -46,15 +45,15 @@ export async function whoami(input: Input, { caller }: Connection): Promise<void
   grants.forEach((grant) => print(grantText(grant)));
 }
 
-async function listOfCluster(caller: Caller, what: "users" | "roles") {
-  const answer = await callJson(caller, "GET", wire.paths[what]);
-  warnIfStale(answer, what);
-  return wire.listOf(answer[what]);
+async function listOfCluster(caller: Caller, what: "users" | "roles", input: Input) {
+  const query = { consistency: input.has("stale") ? "stale" : undefined };
+  const request = { method: "GET", path: wire.paths[what], query, kind: "repeatable" } as const;
+  return wire.listOf(wire.parseDocument((await caller.call(request)).body)[what]);
 }
 
 /** Lists all users with their roles, tokens and limits. */
 export async function listUsers(input: Input, { caller }: Connection): Promise<void> {
-  const users = await listOfCluster(caller, "users");
+  const users = await listOfCluster(caller, "users", input);
   await printList(
     input,
     users,
@@ -155,7 +154,7 @@ export async function listLogins(input: Input, { caller }: Connection): Promise<
   const [name] = input.args;
   const documents =
     name === undefined
-      ? await listOfCluster(caller, "users")
+      ? await listOfCluster(caller, "users", input)
       : [await callJson(caller, "GET", wire.userPath(name))];
   if (formatOf(input) === "json") {
     printJson(
@@ -259,7 +258,7 @@ export async function revokeToken(input: Input, { caller }: Connection): Promise
 
 /** Lists all roles with their permissions. */
 export async function listRoles(input: Input, { caller }: Connection): Promise<void> {
-  const roles = await listOfCluster(caller, "roles");
+  const roles = await listOfCluster(caller, "roles", input);
   await printList(
     input,
     roles,

@@ -22,7 +22,9 @@ export async function create(input: Input, { client }: Connection): Promise<void
 
 /** Lists all namespaces with their settings and counters. */
 export async function list(input: Input, { client }: Connection): Promise<void> {
-  const all = await client.namespaces.list();
+  const all = await client.namespaces.list({
+    consistency: input.has("stale") ? "stale" : undefined,
+  });
   await printList(
     input,
     all.map(jsonNamespace),

@@ -10,7 +10,11 @@ import type { Principal } from "../api/principal.ts";
 import type { WatchFilter } from "../api/service.ts";
 
 /** A permission that a client lacks. */
-export type Denial = RequiredPermission;
+export type Denial = RequiredPermission & { readonly advice?: string };
+
+/** The beginning of the names that roles use for the keys of all namespaces. */
+export const namespacesPrefix = "namespaces/";
+const namespacesRoot = Buffer.from(namespacesPrefix);
 
 /** Returns a permission that a client lacks for this operation, or null if it has all of them. */
 export function authorize(principal: Principal, operation: Command | Query): Denial | null {
@@ -25,7 +29,9 @@ export function authorize(principal: Principal, operation: Command | Query): Den
     case "get_many":
       return first(operation.keys, (key) => lacks(principal, "read", key));
     case "scan":
-      return lacksInRange(principal, "read", operation);
+      return startsWith(operation.start, namespacesRoot)
+        ? lacks(principal, "read", prefixOfRange(operation))
+        : lacksInRange(principal, "read", operation);
     case "lock":
       return lacks(principal, "lock", operation.lock);
     case "locks":
@@ -100,10 +106,11 @@ export function authorizeCluster(
 }
 
 /** Returns the error for a client that lacks a permission. It reveals nothing about the key. */
-export function forbidden(principal: Principal, { permission, on }: Denial): ServiceError {
+export function forbidden(principal: Principal, { permission, on, advice }: Denial): ServiceError {
   const who = principal.user === null ? "this client" : `user ${principal.user}`;
   const where = on.length === 0 ? "all keys" : JSON.stringify(Buffer.from(on).toString());
-  return new ServiceError("forbidden", `${who} needs the permission ${permission} for ${where}`);
+  const detail = `${who} needs the permission ${permission} for ${where}`;
+  return new ServiceError("forbidden", advice === undefined ? detail : `${detail}: ${advice}`);
 }
 
 /** Returns the error for a client whose token was valid when its request began. */
@@ -145,14 +152,20 @@ export function refusalOf(
 
 const everyKey = new Uint8Array(0);
 
-/** Returns null if the client has the permission for all keys that begin with `prefix`. */
+/**
+ * Returns null if the client has the permission for all native keys that begin with `prefix`. A
+ * grant for a namespace opens none of them.
+ */
 function lacks(principal: Principal, permission: Permission, prefix: Uint8Array): Denial | null {
   for (const granted of principal.rights[permission]) {
-    if (startsWith(prefix, granted)) {
+    if (startsWith(prefix, granted) && !startsWith(granted, namespacesRoot)) {
       return null;
     }
   }
-  return { permission, on: prefix };
+  const advice = `a grant below ${namespacesPrefix} opens only namespaces, so rename this native key`;
+  return startsWith(prefix, namespacesRoot)
+    ? { permission, on: everyKey, advice }
+    : { permission, on: prefix };
 }
 
 /** Returns null if one grant covers the whole range. */

@@ -3,7 +3,7 @@ import type { Principal } from "../api/principal.ts";
 
 /** Interval at which the rights of waiting clients are checked. */
 export const recheckMs = 250;
-const renewalMsMax = 1000;
+const retryMsMax = 1000;
 
 /**
  * Limits the time for which a node can miss a change of users or roles. The node trusts its copy
@@ -36,7 +36,7 @@ export class RevocationBound {
 
   /** Whether the node should ask now, so that its clients never wait for that. */
   get isDue(): boolean {
-    const intervalMs = Math.min(renewalMsMax, this.#boundMs / 4);
+    const intervalMs = Math.min(this.#hasFailed ? retryMsMax : Infinity, this.#boundMs / 8);
     return this.#questions === 0 && this.#clock() - this.#askedMs >= intervalMs;
   }
 
@@ -62,6 +62,6 @@ export function isSuspended(access: { readonly isLapsed: boolean }, client: Prin
 /** Returns the error for a suspended client. Another node may serve it. */
 export function suspended(): ServiceError {
   const detail =
-    "shard 0 has not confirmed the users and roles of this node within --revocation-delay-max, so it serves no client";
+    "shard 0 has not confirmed the users and roles of this node within --revocation-delay-max, so it serves no keys; to read its own copy, restart it with --revocation-delay-max none";
   return new ServiceError("no_leader", detail, { retryAfterMs: 1000 });
 }

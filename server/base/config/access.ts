@@ -81,8 +81,8 @@ export const accessSettings = {
   }),
   revocationDelayMax: parsed({
     section,
-    help: "Longest time for which this node accepts a token that was revoked while it was cut off. It then serves no client until it reaches a majority of shard 0",
-    default: "none",
+    help: "Longest time for which this node accepts a token that was revoked while it was cut off. It then serves only metrics and recoveries until it reaches a majority of shard 0",
+    default: "5m",
     allowed: "a time of at least 2s, such as 30s or 5m, or none",
     parse: parseRevocationDelay,
   }),

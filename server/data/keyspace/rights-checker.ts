@@ -158,7 +158,7 @@ export class RightsChecker {
     run: (gone: AbortSignal, present: RequestContext) => Promise<T>,
   ): Promise<T> {
     const { rightsMonitor, isClosed } = this.#options;
-    const grant = rightsMonitor.begin(present.principal, check, isClosed);
+    const grant = rightsMonitor.begin(present.principal, check, { isClosed });
     try {
       const result = await run(AbortSignal.any([gone, grant.lost]), present);
       if (grant.lost.reason?.code === "no_leader") {
@@ -193,7 +193,7 @@ export class RightsChecker {
         throw clusterClosed();
       }
     }
-    const grant = rightsMonitor.begin(present.principal, rule.check, isClosed);
+    const grant = rightsMonitor.begin(present.principal, rule.check, { isClosed });
     try {
       const stream = open(grant.lost);
       this.#record(rule, present, null);

@@ -17,7 +17,9 @@ export interface MonitoredGrant {
 interface OpenGrant {
   principal: Principal;
   readonly check: (present: Principal) => Denial | null;
-  readonly isClosed: () => boolean;
+  readonly isClosed?: (() => boolean) | undefined;
+  /** Whether it lasts although the node may have missed a revocation. */
+  readonly isForOutages?: boolean;
   readonly abort: AbortController;
 }
 
@@ -43,8 +45,12 @@ export class RightsMonitor {
    * Opens a grant. It lasts as long as `check` returns null for the client's present rights, and
    * until `isClosed` says that the cluster is closed.
    */
-  begin(principal: Principal, check: OpenGrant["check"], isClosed = () => false): MonitoredGrant {
-    const grant: OpenGrant = { principal, check, isClosed, abort: new AbortController() };
+  begin(
+    principal: Principal,
+    check: OpenGrant["check"],
+    terms: Pick<OpenGrant, "isClosed" | "isForOutages"> = {},
+  ): MonitoredGrant {
+    const grant: OpenGrant = { principal, check, ...terms, abort: new AbortController() };
     this.#open.add(grant);
     this.#timer ??= this.#timers.after(recheckMs, () => this.#checkAll());
     return { lost: grant.abort.signal, end: () => this.#end(grant) };
@@ -60,7 +66,8 @@ export class RightsMonitor {
 
   #checkAll(): void {
     for (const grant of this.#open) {
-      const error = this.#objection(grant) ?? (grant.isClosed() ? clusterClosed() : null);
+      const error =
+        this.#objection(grant) ?? (grant.isClosed?.() === true ? clusterClosed() : null);
       if (error !== null) {
         this.#open.delete(grant);
         grant.abort.abort(error);
@@ -71,7 +78,7 @@ export class RightsMonitor {
   }
 
   #objection(grant: OpenGrant): ServiceError | null {
-    if (isSuspended(this.#access, grant.principal)) {
+    if (grant.isForOutages !== true && isSuspended(this.#access, grant.principal)) {
       return suspended();
     }
     const present = this.#access.renewed(grant.principal);

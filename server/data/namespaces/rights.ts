@@ -7,7 +7,12 @@ import {
   type KeyRequest,
   partsOf,
 } from "../../../storage/namespace/requests.ts";
-import { type Denial, lacksInRange, prefixOfRange } from "../../base/access/authorize.ts";
+import {
+  type Denial,
+  lacksInRange,
+  prefixOfRange,
+  namespacesPrefix,
+} from "../../base/access/authorize.ts";
 import type { AccessTarget } from "../../base/access/operation-keys.ts";
 import type { Principal } from "../../base/api/principal.ts";
 import type { OperationRule } from "../keyspace/rights-checker.ts";
@@ -40,9 +45,6 @@ export function needsOfWatch(range: NamespaceRange): readonly RangeNeed[] {
   const watching: readonly RangeNeed[] = isOneKey(range.start, range.end) ? [] : [["watch", range]];
   return [...watching, ["read", range]];
 }
-
-/** The beginning of the names that roles use for the keys of all namespaces. */
-export const namespacesPrefix = "namespaces/";
 
 /** The rules for one namespace. Roles and the audit log name its key K `namespaces/NAME/K`. */
 export class NamespaceRights {

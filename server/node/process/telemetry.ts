@@ -148,7 +148,6 @@ function examinerOf(
       issuers: verifier?.facts() ?? [],
       limitedUsers: cluster.usage.limitedUsers(),
       isAccessLapsed: cluster.access.isLapsedInVain,
-      exposedKey: cluster.exposedKeys.found,
     }),
     absentFounders: () => member.absentFounders,
     backups: () => backups.status(),

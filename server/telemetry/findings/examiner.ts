@@ -42,7 +42,6 @@ interface ExaminerOptions {
     | "newProcesses"
     | "issuers"
     | "isAccessLapsed"
-    | "exposedKey"
     | "limitedUsers"
     | "wrongReplicas"
     | "haltedReplicas"
@@ -155,7 +154,7 @@ function measuredFacts(from: Instruments): Omit<NodeFacts, "incompleteShards" | 
   };
 }
 
-const { number, string, optional, nullish, list, object } = shape;
+const { number, string, nullish, list, object } = shape;
 
 const hasReportShape = object({
   view: object({}),
@@ -177,7 +176,6 @@ const hasReportShape = object({
     newProcesses: nullish(list(string)),
     splitFrom: list(string),
     issuers: nullish(list(object({ name: string, terms: string, failure: string }))),
-    exposedKey: optional(object({ key: string, role: string, prefix: string })),
   }),
 });
 

@@ -2,7 +2,6 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { nodeItself } from "../../../server/base/api/principal.ts";
 import { type AccessChange, adminRole } from "../../../storage/access/access.ts";
-import { make } from "../../support/shard-harness.ts";
 import { withCall } from "./calls.ts";
 import { ScriptedCluster } from "./scripted-cluster.ts";
 
@@ -52,35 +51,4 @@ test("a node that is cut off serves a user until its bound, and again when it is
   cluster.network.heal();
   await cluster.until(() => !cluster.node("n3").access.isLapsed, 20_000);
   assert.deepEqual([await read("n3"), staying?.aborted], ["ok", false]);
-});
-
-test("a native key is exposed only by a grant for a namespace that covers it", async () => {
-  const cluster = await ScriptedCluster.start(1, { shards: 2, replicationFactor: 1 });
-  const prefixes = ["", "namespaces/app/a/", "namespaces/app/c/", "namespaces/none/"];
-  const permissions = ["read"] as const;
-  const grants = prefixes.map((prefix) => ({ prefix: Buffer.from(prefix), permissions }));
-  await change(cluster, { type: "put_role", name: "team", grants });
-  await cluster.run(
-    "n1",
-    ({ reconfigurations }) => reconfigurations.namespaces.put("app", {}),
-    30_000,
-  );
-  const foundAfter = async (...commands: ReturnType<typeof make.put>[]) => {
-    for (const command of commands) {
-      const context = { ...cluster.context("n1"), principal: nodeItself };
-      await cluster.run(
-        "n1",
-        (node) => withCall(node, context, never, (call) => node.keyspace.execute(command, call)),
-        5000,
-      );
-    }
-    await cluster.pass(6000);
-    return cluster.node("n1").exposedKeys.found;
-  };
-  const others = ["other", "namespaces/app/b/1", "namespaces/app/d", "namespaces/none/1"];
-  assert.equal(await foundAfter(...others.map((key) => make.put(key, "v"))), undefined);
-  const key = "namespaces/app/c/1";
-  const expected = { key, role: "team", prefix: "namespaces/app/c/" };
-  assert.deepEqual(await foundAfter(make.put(key, "v")), expected);
-  assert.equal(await foundAfter(make.delete(key)), undefined);
 });

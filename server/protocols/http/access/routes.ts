@@ -23,24 +23,29 @@ import {
   type UserLimit,
 } from "../../../../storage/access/access.ts";
 import { durationOf } from "../forms/json-input.ts";
-import { refuseQuery } from "../forms/query.ts";
+import { queryForm, refuseQuery } from "../forms/query.ts";
 import { type JsonAnswer, keyedChangeOf, keyedRoute, withIdempotency } from "../kit/keyed-route.ts";
 import { sendJson } from "../kit/responses.ts";
 import type { RouteDocs, RouteKit, Routes } from "../kit/route-kit.ts";
 import { accessDocs, limitBody, loginBody, roleBody, tokenBody, userBody } from "./docs.ts";
-import { ageOfList } from "../kit/list-age.ts";
+import { ageOfList, listParameters } from "../kit/list-age.ts";
 
 type Named = { readonly Params: { readonly name: string } };
 type Numbered = { readonly Params: { readonly name: string; readonly id: string } };
 
+const listQuery = queryForm(listParameters);
 const admin = (docs: RouteDocs) => ({ access: "admin", docs }) as const;
 
 /** Adds the routes of users, tokens and roles, and GET /v1/access for a client's own rights. */
 export const accessRoutes: Routes = (app, kit) => {
-  app.get("/v1/access", { config: { access: "user", docs: accessDocs.show } }, (request) => {
-    refuseQuery(request);
-    return jsonPrincipal(request.exchange.principal, kit.access.isOn);
-  });
+  app.get(
+    "/v1/access",
+    { config: { access: "user", docs: accessDocs.show, isForOutages: true } },
+    (request) => {
+      refuseQuery(request);
+      return jsonPrincipal(request.exchange.principal, kit.access.isOn);
+    },
+  );
   // Add the routes of roles first. The API reference lists routes in this order, and its examples
   // for users need the role that an example for roles creates.
   roleRoutes(app, kit);
@@ -52,11 +57,14 @@ export const accessRoutes: Routes = (app, kit) => {
 
 const userRoutes: Routes = (app, kit) => {
   const users = "/v1/users";
-  app.get(users, { config: admin(accessDocs.listUsers) }, async (request) => {
-    refuseQuery(request);
-    const age = await ageOfList(kit);
-    return { users: [...kit.access.state.users.values()].map(jsonUser), ...age };
-  });
+  app.get(
+    users,
+    { config: admin({ ...accessDocs.listUsers, query: listQuery }) },
+    async (request) => {
+      const age = await ageOfList(kit, listQuery.parseUrl(request));
+      return { users: [...kit.access.state.users.values()].map(jsonUser), ...age };
+    },
+  );
   type Put = Named & { Body: Static<typeof userBody> };
   const put = keyedRoute<Put>(kit, accessDocs.putUser, async (request, once) => {
     const { name } = request.params;
@@ -175,11 +183,14 @@ function idOf(text: string, what: string): number {
 
 const roleRoutes: Routes = (app, kit) => {
   const roles = "/v1/roles";
-  app.get(roles, { config: admin(accessDocs.listRoles) }, async (request) => {
-    refuseQuery(request);
-    const age = await ageOfList(kit);
-    return { roles: [...kit.access.state.roles.values()].map(jsonRole), ...age };
-  });
+  app.get(
+    roles,
+    { config: admin({ ...accessDocs.listRoles, query: listQuery }) },
+    async (request) => {
+      const age = await ageOfList(kit, listQuery.parseUrl(request));
+      return { roles: [...kit.access.state.roles.values()].map(jsonRole), ...age };
+    },
+  );
   type Put = Named & { Body: Static<typeof roleBody> };
   const put = keyedRoute<Put>(kit, accessDocs.putRole, async (request, once) => {
     const { name } = request.params;

@@ -74,7 +74,7 @@ export class AccessGate {
     const isDecided =
       principal === null
         ? !this.#access.isUnsure && !this.#access.mayLearn(token)
-        : this.#passes(rule, principal);
+        : this.#passes(request, rule, principal);
     if (isDecided) {
       return this.#check(request, rule, principal);
     }
@@ -94,11 +94,12 @@ export class AccessGate {
    * `refusal` was called. Call this function directly before the handler. A client can delay the
    * handler by sending the body slowly.
    */
-  lateRefusal({ exchange }: FastifyRequest): ServiceError | null {
+  lateRefusal(request: FastifyRequest): ServiceError | null {
     if (this.#access.isUnsure) {
       return notSureYet();
     }
-    if (isSuspended(this.#access, exchange.principal)) {
+    const { exchange } = request;
+    if (this.#isSuspended(request, exchange.principal)) {
       return suspended();
     }
     const present = this.#access.renewed(exchange.principal);
@@ -140,14 +141,20 @@ export class AccessGate {
   /** Opens the grant of a stream. It ends when the route's rule refuses the client. */
   grant(request: FastifyRequest): MonitoredGrant {
     const rule = request.routeOptions.config.access;
-    return this.#rightsMonitor.begin(request.exchange.principal, (principal) =>
-      objection(rule, principal),
+    return this.#rightsMonitor.begin(
+      request.exchange.principal,
+      (principal) => objection(rule, principal),
+      { isForOutages: isForOutages(request) },
     );
   }
 
   /** Returns whether a client may use a route without a question to the meta shard. */
-  #passes(rule: RouteAccess, principal: Principal): boolean {
-    return objection(rule, principal) === null && !isSuspended(this.#access, principal);
+  #passes(request: FastifyRequest, rule: RouteAccess, principal: Principal): boolean {
+    return objection(rule, principal) === null && !this.#isSuspended(request, principal);
+  }
+
+  #isSuspended(request: FastifyRequest, principal: Principal): boolean {
+    return isSuspended(this.#access, principal) && !isForOutages(request);
   }
 
   #isNodeToken(request: FastifyRequest, token: string | null): boolean {
@@ -160,7 +167,7 @@ export class AccessGate {
       this.#audit.denied({ ...entryOf(request, null), outcome: result.code });
       return result;
     }
-    const isCurrent = this.#passes(rule, result) || (await this.#rightsWait.next());
+    const isCurrent = this.#passes(request, rule, result) || (await this.#rightsWait.next());
     return this.#check(request, rule, this.#access.renewed(result), isCurrent);
   }
 
@@ -172,7 +179,7 @@ export class AccessGate {
   ): ServiceError | null {
     const denial = principal === null ? null : objection(rule, principal);
     if (principal !== null && denial === null) {
-      if (isSuspended(this.#access, principal)) {
+      if (this.#isSuspended(request, principal)) {
         return suspended();
       }
       request.exchange.principal = principal;
@@ -205,6 +212,10 @@ export class AccessGate {
       }),
     );
   }
+}
+
+function isForOutages({ routeOptions: { config } }: FastifyRequest): boolean {
+  return config.access === "metrics" || config.isForOutages === true;
 }
 
 function objection(rule: RouteAccess, principal: Principal): Denial | null {

@@ -18,6 +18,11 @@ declare module "fastify" {
      * because browsers remember them and send them unasked.
      */
     takesPassword?: boolean;
+    /**
+     * Set if a node serves the route although it may have missed a revocation, because an operator
+     * needs it to see or to end an outage. The rule `metrics` implies this.
+     */
+    isForOutages?: boolean;
   }
 }
 

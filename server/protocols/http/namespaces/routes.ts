@@ -11,7 +11,7 @@ import { keyedRoute } from "../kit/keyed-route.ts";
 import { callOf, commonParameters, type RouteDocs, type Routes } from "../kit/route-kit.ts";
 import { namespaceDocs } from "./docs.ts";
 import { namespaceKeysRoute } from "./keys-route.ts";
-import { ageOfList } from "../kit/list-age.ts";
+import { ageOfList, listParameters } from "../kit/list-age.ts";
 
 type Named = { readonly Params: { readonly name: string } };
 type Put = Named & { readonly Body: Static<typeof namespaceBody> };
@@ -39,9 +39,12 @@ export function namespaceRoutes(namespaces: Namespaces): Routes {
         }),
       );
     };
-    app.get(path, { config: admin(namespaceDocs.list) }, async (request) => {
-      const call = begin(request);
-      const age = await ageOfList(kit);
+    const listQuery = queryForm({ ...commonParameters(config), ...listParameters });
+    const listDocs = { ...namespaceDocs.list, query: listQuery };
+    app.get(path, { config: { access: "admin", docs: listDocs } }, async (request) => {
+      const form = listQuery.parseUrl(request);
+      const call = callOf(request, form.timeout);
+      const age = await ageOfList(kit, form);
       return { namespaces: await describe(await service.namespaces.list(), call), ...age };
     });
     const put = keyedRoute<Put>(kit, { ...namespaceDocs.put, query }, async (request, once) => {

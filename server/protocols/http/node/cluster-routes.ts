@@ -58,14 +58,18 @@ export const clusterRoutes: Routes = (app, kit) => {
     refuseQuery(request);
     return jsonTokens(kit.service.map);
   });
-  app.get("/v1/cluster", { config: { access: "user", docs: clusterDocs } }, (request) => {
-    refuseQuery(request);
-    const { service, version } = kit;
-    const document = jsonCluster(service.cluster(), service.restores);
-    const isShared = request.socket.localPort === kit.config.httpSharedPort;
-    const own = { flotilla_version: version, ...(isShared && { is_shared_port: true }) };
-    return withOldMembers(request, "/v1/cluster", { ...document, ...own });
-  });
+  app.get(
+    "/v1/cluster",
+    { config: { access: "user", docs: clusterDocs, isForOutages: true } },
+    (request) => {
+      refuseQuery(request);
+      const { service, version } = kit;
+      const document = jsonCluster(service.cluster(), service.restores);
+      const isShared = request.socket.localPort === kit.config.httpSharedPort;
+      const own = { flotilla_version: version, ...(isShared && { is_shared_port: true }) };
+      return withOldMembers(request, "/v1/cluster", { ...document, ...own });
+    },
+  );
   app.get("/v1/nodes", { config: { access: "metrics", docs: nodesDocs } }, async (request) => {
     refuseQuery(request);
     return jsonLoads(await kit.service.loads());

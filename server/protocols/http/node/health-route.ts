@@ -1,7 +1,5 @@
 import { healthSchema } from "../../../../cluster/documents/operations.ts";
 import { jsonOf } from "../../../../cluster/documents/schema.ts";
-import { withoutKeys } from "../../../../cluster/health/verdict.ts";
-import { authorizeCluster } from "../../../base/access/authorize.ts";
 import type { NodeDiagnostics } from "../../../telemetry/diagnostics.ts";
 import { refuseQuery } from "../forms/query.ts";
 import { commonProblems, json, type RouteDocs, type Routes } from "../kit/route-kit.ts";
@@ -11,9 +9,7 @@ export function healthRoutes(diagnostics: NodeDiagnostics): Routes {
   return (app) => {
     app.get("/v1/health", { config: { access: "metrics", docs } }, async (request, reply) => {
       refuseQuery(request);
-      const verdict = await diagnostics.health();
-      const isAdministrator = authorizeCluster(request.exchange.principal, "admin") === null;
-      const health = jsonOf(healthSchema, isAdministrator ? verdict : withoutKeys(verdict));
+      const health = jsonOf(healthSchema, await diagnostics.health());
       return reply.send(health);
     });
   };

@@ -66,7 +66,7 @@ export const recoveryRoutes: Routes = (app, kit) => {
       max: minRevisionMax,
     }),
   });
-  const planning = { config: { access: "admin", docs: planDocs } } as const;
+  const planning = { config: { access: "admin", docs: planDocs, isForOutages: true } } as const;
   app.get("/v1/recovery/plan", planning, async (request, reply) => {
     refuseQuery(request);
     const plan = await kit.service.recovery.plan();
@@ -87,7 +87,7 @@ export const recoveryRoutes: Routes = (app, kit) => {
     sendJson(reply, request.exchange, 200, answer);
   });
   const docs = { ...applyDocs, query: applyForm };
-  const applying = { config: { access: "admin", docs } } as const;
+  const applying = { config: { access: "admin", docs, isForOutages: true } } as const;
   app.post<Named>("/v1/recovery/plans/:id/apply", applying, async (request, reply) => {
     const {
       timeout,

@@ -337,7 +337,9 @@ function hasNamespaces() {
 
 async function readNamespaces() {
   /** @type {{ namespaces: Namespace[] }} */
-  const { namespaces } = hasNamespaces() ? await getJson("/v1/namespaces") : { namespaces: [] };
+  const { namespaces } = hasNamespaces()
+    ? await getJson("/v1/namespaces?consistency=stale")
+    : { namespaces: [] };
   state.namespaces = namespaces;
 }
 
