@@ -16,7 +16,6 @@ const external = [
   "jose",
   "reflect-metadata",
   // Fastify would load these for features that a node does not use.
-  "@fastify/ajv-compiler",
   "@fastify/fast-json-stringify-compiler",
   "light-my-request",
 ];
@@ -40,7 +39,10 @@ function ownAddresses(suffix) {
       return undefined;
     }
     const address = `(bundleRootUrl + ${JSON.stringify(name)})`;
-    const contents = readFileSync(path, "utf8").replaceAll("import.meta.url", address);
+    const contents = readFileSync(path, "utf8")
+      // esbuild bundles the modules of a global `require`, and runs each at its first call.
+      .replace("const require = createRequire(import.meta.url);", "")
+      .replaceAll("import.meta.url", address);
     return { contents, loader: path.endsWith(".ts") ? "ts" : "js" };
   };
   return { name: "addresses", setup: ({ onLoad }) => onLoad({ filter: /\.(ts|mjs)$/ }, load) };

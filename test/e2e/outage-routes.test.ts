@@ -1,6 +1,8 @@
 // All routes and all of etcd's methods, while some shards lack their majority or have halted.
 import assert from "node:assert/strict";
+import { readFile } from "node:fs/promises";
 import { connect } from "node:http2";
+import { join } from "node:path";
 import { test } from "node:test";
 import { grpcMethods } from "../../server/protocols/etcd/methods.ts";
 import "../../server/protocols/etcd/services/locks.ts";
@@ -164,6 +166,9 @@ for (const [what, fault, options] of faults) {
       ...(await complaintsOf(tasksOf(changes), 1)),
     ];
     assert.deepEqual(complaints, []);
+    // An upgrade in place replaces the installation below a running node.
+    const modules = await readFile(join(scene.folder, "modules"), "utf8");
+    assert.equal(modules, "", "a ready node loads no module");
     const slowest = refusals.splice(0).toSorted((a, b) => b.ms - a.ms);
     context.diagnostic(`${slowest.length} refusals: ${JSON.stringify(slowest.slice(0, 3))}`);
     for (const list of ["users", "roles", "namespaces"]) {

@@ -1,7 +1,7 @@
 /** A cluster of five processes in which some shards stop, and the verdict on its refusals. */
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
-import { writeFile } from "node:fs/promises";
+import { readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import type { TestContext } from "node:test";
 import { freePorts, startCluster } from "../support/cluster.ts";
@@ -28,6 +28,15 @@ const bug = `globalThis.BigInt = new Proxy(BigInt, {
   apply(target, _, [given]) {
     if (given === "${poison}") throw new TypeError("a planted bug");
     return target(given);
+  },
+});`;
+
+/** Makes a node append the address of each module that it loads to the file beside this one. */
+const moduleRecorder = `const { appendFileSync } = require("node:fs");
+require("node:module").registerHooks({
+  load(url, how, next) {
+    appendFileSync(__dirname + "/modules", url.startsWith("file:") ? url + "\\n" : "");
+    return next(url, how);
   },
 });`;
 
@@ -89,6 +98,8 @@ async function startNodes(context: TestContext, { kind, hasUsers }: Fault) {
   const first = hasUsers ? randomBytes(32).toString("hex") : "";
   await writeFile(join(folder, "token"), first, { mode: 0o600 });
   await writeFile(join(folder, "bug.cjs"), bug);
+  await writeFile(join(folder, "recorder.cjs"), moduleRecorder);
+  const preloads = kind === "halt" ? ["recorder.cjs", "bug.cjs"] : ["recorder.cjs"];
   // Login rules need only the name of an issuer, so this one never answers a request.
   const issuer = (await startProxy(context, () => {})).replace("http:", "https:");
   const started = await startCluster(context, {
@@ -102,8 +113,10 @@ async function startNodes(context: TestContext, { kind, hasUsers }: Fault) {
       ...(hasUsers ? ["--bootstrap-token-file", join(folder, "token")] : []),
     ],
     flagsOf: (id) => ["--machine", kind === "meta" ? (machines[id] ?? id) : id],
-    nodeFlagsOf: () => (kind === "halt" ? ["--require", join(folder, "bug.cjs")] : []),
+    nodeFlagsOf: () => preloads.flatMap((name) => ["--require", join(folder, name)]),
   });
+  assert.match(await readFile(join(folder, "modules"), "utf8"), /classic-level/);
+  await writeFile(join(folder, "modules"), "");
   let token = first;
   const before = async (...sent: Sent) => {
     const { status, text } = await send(started.urls[0] ?? "", token, sent);

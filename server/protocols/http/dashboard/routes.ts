@@ -1,5 +1,5 @@
 import { createHash, randomBytes } from "node:crypto";
-import { readdirSync, readFileSync } from "node:fs";
+import { existsSync, readdirSync, readFileSync } from "node:fs";
 import { extname } from "node:path";
 import { gzipSync } from "node:zlib";
 import type { FastifyReply, FastifyRequest } from "fastify";
@@ -24,10 +24,12 @@ interface Asset {
   readonly etag: string;
 }
 
+/** The files are read at the start, because an upgrade may replace them below a running node. */
+const files = readFiles();
+
 /**
- * Adds the dashboard: a page at `/`, and its files below `/dashboard/`. Files are read when the
- * first browser asks for them. All URLs of the page are relative, so that a proxy can serve it
- * below a path prefix.
+ * Adds the dashboard: a page at `/`, and its files below `/dashboard/`. All URLs of the page are
+ * relative, so that a proxy can serve it below a path prefix.
  */
 export const dashboardRoutes: Routes = (app) => {
   let assets: ReadonlyMap<string, Asset> | null = null;
@@ -44,10 +46,10 @@ export const dashboardRoutes: Routes = (app) => {
       .header("content-type", "text/html; charset=utf-8")
       .header("content-security-policy", policy)
       .header("referrer-policy", "no-referrer")
-      .send(pageFile("index.html").toString().replaceAll("NONCE", nonce));
+      .send(String(files.get("index.html")).replaceAll("NONCE", nonce));
   });
   app.get<{ Params: { "*": string } }>("/dashboard/*", { config }, (request, reply) => {
-    assets ??= readAssets();
+    assets ??= prepareAssets();
     const asset = assets.get(request.params["*"]);
     if (asset === undefined) {
       throw new ServiceError("no_such_route", `the dashboard has no file ${request.params["*"]}`);
@@ -72,31 +74,32 @@ function send(asset: Asset, request: FastifyRequest, reply: FastifyReply): Fasti
     : reply.send(asset.plain);
 }
 
-function readAssets(): ReadonlyMap<string, Asset> {
+function prepareAssets(): ReadonlyMap<string, Asset> {
   const assets = new Map<string, Asset>();
-  const add = (name: string, content: Buffer): void => {
+  for (const [name, content] of files) {
     const type = types[extname(name)];
     if (type !== undefined) {
       const etag = `"${createHash("sha256").update(content).digest("base64url").slice(0, 16)}"`;
       assets.set(name, { type, plain: content, compressed: gzipSync(content), etag });
     }
-  };
-  for (const name of readdirSync(new URL("./page/", import.meta.url), {
-    recursive: true,
-    encoding: "utf8",
-  })) {
-    if (extname(name) !== "") {
-      add(name.replaceAll("\\", "/"), pageFile(name));
-    }
   }
-  for (const name of browserLibraries["lit-html"]) {
-    add(`lib/lit-html/${name}`, readFileSync(libraryFile("lit-html", name)));
-  }
-  add("lib/uplot.js", readFileSync(libraryFile("uplot", "dist/uPlot.esm.js")));
-  add("lib/uplot.css", readFileSync(libraryFile("uplot", "dist/uPlot.min.css")));
   return assets;
 }
 
-function pageFile(name: string): Buffer {
-  return readFileSync(new URL(`./page/${name}`, import.meta.url));
+function readFiles(): ReadonlyMap<string, Buffer> {
+  const page = new URL("./page/", import.meta.url);
+  const own = readdirSync(page, { recursive: true, encoding: "utf8" })
+    .filter((name) => extname(name) !== "")
+    .map((name) => name.replaceAll("\\", "/"));
+  const places: readonly (readonly [string, URL])[] = [
+    ...own.map((name) => [name, new URL(name, page)] as const),
+    ...browserLibraries["lit-html"].map(
+      (name) => [`lib/lit-html/${name}`, libraryFile("lit-html", name)] as const,
+    ),
+    ["lib/uplot.js", libraryFile("uplot", "dist/uPlot.esm.js")],
+    ["lib/uplot.css", libraryFile("uplot", "dist/uPlot.min.css")],
+  ];
+  // A clone without the development dependencies lacks the libraries, but its nodes can run.
+  const present = places.filter(([, place]) => existsSync(place));
+  return new Map(present.map(([name, place]) => [name, readFileSync(place)]));
 }

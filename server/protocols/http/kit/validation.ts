@@ -24,7 +24,8 @@ const options: Options = {
  * not valid Unicode.
  *
  * Ajv is loaded for the first body, and each schema is compiled when it is first needed. Otherwise
- * both would take a third of the time that the node needs to start.
+ * both would take a third of the time that the node needs to start. The bundle contains Ajv, so
+ * this reads no file.
  */
 export function lazyValidation(): FastifySchemaCompiler<FastifySchema> {
   const compile = once(() => {
