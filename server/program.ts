@@ -189,8 +189,11 @@ class Program {
     try {
       checkMounts(settings, log);
       checkOwner(settings, log);
+      if (!this.#isFurther) {
+        await linkDefaultData(settings);
+      }
     } catch (error) {
-      this.#die(error, "the node could not start", isLasting(error, settings));
+      this.#die(explained(error, settings), "the node could not start", isLasting(error, settings));
     }
     this.#markRemoval(false);
     const { identify } = await import("./node/membership/identify.ts");
@@ -262,12 +265,8 @@ class Program {
     }
   }
 
-  /** Lets the next start find the data directory, and other programs find the node. */
+  /** Lets other programs find the node. */
   #makeFindable(config: Config, { url }: NodeProcess): void {
-    const warning = this.#isFurther ? null : linkDefaultData(config);
-    if (warning !== null) {
-      this.#log.warn({}, warning);
-    }
     writeContact(config, url).catch((error: unknown) =>
       this.#log.warn({ error }, "the address of the node cannot be written to --runtime-dir"),
     );

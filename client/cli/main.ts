@@ -3,6 +3,7 @@ import { describeFailure, exitCodes, isUnchanged } from "./base/failure.ts";
 import { checkEncoding, Input, UsageError } from "./base/input.ts";
 import { finishOutput, formatOf, note, print, watchOutput } from "./base/output.ts";
 import { commands, commonOptions, families, programs } from "./commands.ts";
+import { checkVariables, variableOf } from "./variables.ts";
 
 const introduction = `The command for Flotilla, a replicated key-value store.
 
@@ -24,8 +25,7 @@ function createProgram(words: readonly string[]): Command {
   program.configureOutput({ writeOut: (text) => print(text.replace(/\n$/, "")) });
   program.configureHelp({ subcommandTerm: signatureOf });
   for (const [flags, text] of Object.entries(commonOptions)) {
-    const name = /--([a-z]+)/.exec(flags)?.[1] ?? "";
-    const option = new Option(flags, text).env(`FLOTILLA_${name.toUpperCase()}`);
+    const option = new Option(flags, text).env(variableOf(flags));
     addOption(program, option, countLeading(option, words));
   }
   program.addHelpText("after", exitText);
@@ -62,6 +62,7 @@ function addCommand(program: Command, description: (typeof commands)[number]): v
 }
 
 async function runCommand(input: Input, description: (typeof commands)[number]): Promise<void> {
+  checkVariables(input);
   checkFormat(input, description);
   if ("loadLocal" in description) {
     const run = await description.loadLocal();

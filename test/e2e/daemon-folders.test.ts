@@ -11,21 +11,25 @@ async function newFolders(context: TestContext) {
   const at = (path: string): string => join(machine.folder, path);
   await Promise.all(["etc", "a", "b"].map((name) => mkdir(at(name))));
   await writeFile(at("etc/node.conf"), "FLOTILLA_ZONE=z\n");
-  /** Runs a node in a folder, and creates a key. Resolves to whether it was new, and to the log. */
+  /** Runs a node in a folder, and creates a key. Resolves to whether it was new. */
   async function visit(folder: string, hasFile = true, options: DaemonOptions = {}) {
     const flags = hasFile ? ["--config=../etc/node.conf"] : [];
     const node = await startNode(machine, flags, { ...options, cwd: at(folder) });
-    await node.ready();
+    if (!(await node.ready().catch(() => false))) {
+      assert.equal(await node.ended, 1);
+      assert.match(node.output(), /would not find the data directory: add FLOTILLA_DATA=/);
+      return refused;
+    }
     const headers = { "if-none-match": "*" };
     const { ok } = await fetch(`${node.url}/v1/kv/key`, { method: "PUT", headers, body: "a" });
     node.child.kill("SIGTERM");
     assert.equal(await node.ended, 0);
-    return { isNew: ok, warns: node.output().includes("not find the data directory") };
+    return ok ? fresh : found;
   }
   return { machine, at, visit };
 }
 
-const [fresh, found] = [true, false].map((isNew) => ({ isNew, warns: false }));
+const [fresh, found, refused] = ["fresh", "found", "refused"];
 
 describe("a settings file without a data directory", () => {
   test("leads to the same store from every folder", async (context) => {
@@ -54,15 +58,15 @@ describe("a settings file without a data directory", () => {
     assert.deepEqual(await visit("a"), found);
   });
 
-  test("keeps to the working directory and warns if there are two stores", async (context) => {
+  test("is refused if there are two stores", async (context) => {
     const { at, visit } = await newFolders(context);
     await visit("a", false);
     await mkdir(at("etc/.data/n1"), { recursive: true });
-    assert.deepEqual(await visit("a"), { isNew: false, warns: true });
+    assert.deepEqual(await visit("a"), refused);
   });
 
   for (const hasHome of [true, false]) {
-    const name = `leads to one store from a read-only folder, ${hasHome ? "with" : "without"} a home`;
+    const name = `in a read-only folder ${hasHome ? "leads to one store" : "is refused without a home"}`;
     test(name, async (context) => {
       const { at, visit } = await newFolders(context);
       const user = process.getuid?.() === 0 ? { uid: 65_534, gid: 65_534 } : null;
@@ -76,7 +80,7 @@ describe("a settings file without a data directory", () => {
       }
       await chmod(at("etc"), 0o755);
       // A link in a temporary folder may not last.
-      assert.deepEqual(results, [{ isNew: true, warns: !hasHome }, found]);
+      assert.deepEqual(results, hasHome ? [fresh, found] : [refused, refused]);
     });
   }
 });

@@ -62,7 +62,7 @@ test(
       "OTEL_BSP_SCHEDULE_DELAY=10",
     ];
     // Even a node that ignores the file must ask no server but this one.
-    const env = { AWS_ENDPOINT_URL: url, AWS_EC2_METADATA_DISABLED: "true", FLOTILLA_ZOEN: "a" };
+    const env = { AWS_ENDPOINT_URL: url, AWS_EC2_METADATA_DISABLED: "true", FLOTILLA_COLOUR: "a" };
     const run = await start(context, folder, lines, env);
     await eventually("a write", limits.settleMs, async () => {
       const answer = await fetch(`http://127.0.0.1:${port}/v1/kv/a`, { method: "PUT", body: "1" });
@@ -76,7 +76,7 @@ test(
     run.child.kill("SIGTERM");
     assert.deepEqual(await run.ended, [0, null]);
     assert.match(run.said, /stopping.*SIGTERM/);
-    assert.match(run.said, /FLOTILLA_ZOEN .* did you mean FLOTILLA_ZONE\?/);
+    assert.match(run.said, /FLOTILLA_COLOUR is not a setting, and has no effect/);
     assert.doesNotMatch(run.said, /hush/);
     assert.ok(existsSync(join(folder, "data", "flotilla.json")));
   },

@@ -5,7 +5,8 @@ import { test } from "node:test";
 import { commonOptions } from "../../client/cli/commands.ts";
 import { NodeId } from "../../cluster/types.ts";
 import { advertised } from "../../server/base/config/addresses.ts";
-import { readConfig, type Config } from "../../server/base/config/config.ts";
+import { readConfig, settingsTable, type Config } from "../../server/base/config/config.ts";
+import { variableOf } from "../../server/base/config/setting-kinds.ts";
 import { identify } from "../../server/node/membership/identify.ts";
 import { createLog } from "../../server/base/runtime/log.ts";
 import { createUnnamed } from "../../storage/directory/unnamed-directory.ts";
@@ -76,15 +77,43 @@ test("an unknown variable gets a warning, unless it is one of a client, a tool o
     ...Object.fromEntries(others.map((name) => [`FLOTILLA_${name}`, "1"])),
     FLOTILLA_PEERS_PORT: "tcp://10.0.0.1:7080",
     FLOTILLA_EMPTY: "",
-    FLOTILLA_BACKUP_TARGT: "/backups",
+    FLOTILLA_HTTP_PORT: "tcp://10.0.0.1:7000",
     FLOTILLA_PASSWORD: "secret",
   };
   const reading = readConfig([], env, "");
   assert.deepEqual(reading.type === "config" && reading.warnings, [
-    "FLOTILLA_BACKUP_TARGT is not a setting, and has no effect; did you mean FLOTILLA_BACKUP_TARGET?",
     "FLOTILLA_PASSWORD is not a setting, and has no effect; --help lists all settings",
   ]);
-  assert.match(errorsOf(["--backup-keep=2"], env).join(), /needs --backup-target.*_TARGT/);
+  assert.equal(configOf([], env).httpPort, 8080);
+});
+
+test("a near miss of any variable is refused, unless a flag gives its setting", () => {
+  const variables = Object.keys(settingsTable).map(variableOf);
+  for (const name of variables) {
+    const slips = [
+      name.toLowerCase(),
+      name.replace("LL", "L"),
+      name.replace(/_(?=[A-Z]+$)/, ""),
+      name.replace(/(.)(.)$/, "$2$1"),
+      name.replace(/_(FILE|DIR|MS)$/, ""),
+      name.replace(/_(FILE|DIR)$/, "_PATH"),
+      name.slice(0, -1),
+      `${name}S`,
+    ];
+    // The shortest names allow no slip of a letter.
+    for (const slip of name === "FLOTILLA_TLS_DIR" ? slips.slice(4, 6) : slips) {
+      if (!variables.includes(slip)) {
+        const reading = readConfig([], { [slip]: "1" }, "");
+        assert.match(String(reading.type === "errors" && reading.lines), /Rename or unset/, slip);
+      }
+    }
+  }
+  assert.deepEqual(errorsOf([], { FLOTILLA_BACKUP_KEYFILE: "key" }), [
+    "FLOTILLA_BACKUP_KEYFILE is not a setting; did you mean FLOTILLA_BACKUP_KEY_FILE? Rename or unset it",
+  ]);
+  assert.equal(configOf(["--data=/a"], { FLOTILLA_DATA_DIR: "/a" }).data, "/a");
+  const own = "PORT HOST URL HOME DB ENV NODE VERSION ENDPOINT ATTEMPT RETRY_FILE".split(" ");
+  configOf([], Object.fromEntries(own.map((end) => [`FLOTILLA_${end}`, "1"])));
 });
 
 test("a node creates nothing at a mistaken path, but opens what is there", async (context) => {

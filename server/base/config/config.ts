@@ -1,4 +1,4 @@
-import { unknownVariables } from "../../../cluster/daemon/unknown-names.ts";
+import { misspelledVariables, unknownVariables } from "../../../cluster/daemon/unknown-names.ts";
 import {
   featureLevels,
   firstFeatureLevel,
@@ -505,9 +505,13 @@ export function readConfig(
       ? readSettingsFile(path, allSettings)
       : { variables: {}, errors: [] });
   const reading = readSettings(allSettings, commands, argv, env, file.variables);
-  const warnings = unknownVariables(env, Object.keys(allSettings).map(variableOf));
-  if (file.errors.length + reading.errors.length > 0) {
-    return { type: "errors", lines: [...file.errors, ...reading.errors, ...warnings] };
+  const sources = new Map([...reading.texts].map(([name, it]) => [variableOf(name), it.source]));
+  const variables = [...sources.keys()];
+  const misspelled = misspelledVariables(env, variables, (name) => sources.get(name) === "flag");
+  const warnings = misspelled.length > 0 ? [] : unknownVariables(env, variables);
+  const errors = [...file.errors, ...reading.errors, ...misspelled];
+  if (errors.length > 0) {
+    return { type: "errors", lines: [...errors, ...warnings] };
   }
   const config = configOf(reading);
   const lines = contradictions(config);

@@ -1,6 +1,8 @@
 import { hash } from "node:crypto";
 import { existsSync, lstatSync, mkdirSync, readlinkSync, realpathSync, symlinkSync } from "node:fs";
 import { dirname, join, resolve } from "node:path";
+import { makeDirectory } from "../../../storage/directory/new-directory.ts";
+import { WrongSetting } from "./paths.ts";
 
 interface Settings {
   readonly data: string;
@@ -27,22 +29,22 @@ export function defaultData(path: string, settingsFile: string | null): string {
 }
 
 /**
- * Lets a start from another folder find the default data directory, by a link. Returns a warning
- * if no lasting link can be made, and otherwise null.
+ * Lets a start from another folder find the default data directory, by a link. Throws if no lasting
+ * link can be made, because such a start would begin with an empty store.
  */
-export function linkDefaultData({ data, config, given }: Settings): string | null {
+export async function linkDefaultData({ data, config, given }: Settings): Promise<void> {
   if (config === null || given.has("data")) {
-    return null;
+    return;
   }
+  await makeDirectory(data);
   const used = resolve(data);
-  const advice = `add FLOTILLA_DATA=${used} to ${config}`;
-  const place = linkLocations(data, config).find((each) => isOrBecomesLink(each, used));
-  if (place === undefined || !existsSync(place.path) || !isSame(place.path, used)) {
-    return `a start from another folder would not find the data directory: ${advice}`;
+  const lasting = linkLocations(data, config).filter(({ isLasting }) => isLasting);
+  const place = lasting.find((each) => isOrBecomesLink(each, used));
+  if (place === undefined || !isSame(used, place.path)) {
+    throw new WrongSetting(
+      `a start from another folder would not find the data directory: add FLOTILLA_DATA=${used} to ${config}`,
+    );
   }
-  return place.isLasting
-    ? null
-    : `without ${place.path}, a start from another folder would not find the data directory: ${advice}`;
 }
 
 /** A place for the link to a data directory. */
@@ -50,6 +52,7 @@ interface LinkLocation {
   readonly path: string;
   /** Its folder, if that is not beside the settings file, and so must belong to this user alone. */
   readonly ownFolder: string | null;
+  /** False in a temporary folder, where only earlier releases have put links. */
   readonly isLasting: boolean;
 }
 

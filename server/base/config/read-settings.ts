@@ -1,4 +1,4 @@
-import { nearest } from "../../../cluster/daemon/unknown-names.ts";
+import { isOfService, nearest } from "../../../cluster/daemon/unknown-names.ts";
 import { flagOf, variableOf, type SettingsTable } from "./setting-kinds.ts";
 
 /** Where the value of a setting comes from. */
@@ -33,7 +33,8 @@ export function readSettings(
   for (const [name, row] of Object.entries(table)) {
     const flag = given.flags.get(name);
     // An empty variable counts as not set, because `${NAME:-}` in a compose file produces one.
-    const variable = env[variableOf(name)] === "" ? undefined : env[variableOf(name)];
+    const text = env[variableOf(name)] ?? "";
+    const variable = text === "" || isOfService(variableOf(name), text) ? undefined : text;
     const written = flag ?? variable ?? file[variableOf(name)];
     if (written === undefined) {
       values.set(name, row.parse(row.defaultText)?.value ?? null);

@@ -5,6 +5,8 @@
  * `$pki` is the folder of the certificates, and any other `$name` is the port of a server in
  * stage.ts. In the content of a file, `<root.crt>` is the text of this file of `$pki`.
  */
+import { settingsTable } from "../../../server/base/config/config.ts";
+import { variableOf } from "../../../server/base/config/setting-kinds.ts";
 
 /** A setting that is an option of the command, a variable, and an argument of the clients. */
 export type Setting = "endpoints" | "token" | "ca" | "cert" | "key" | "context" | "timeout";
@@ -213,6 +215,40 @@ const precedence: Cases = {
   "FLOTILLA_HTTP_PORT of a Kubernetes service": {
     env: { FLOTILLA_HTTP_PORT: "tcp://a:1" },
     outcome: /FLOTILLA_HTTP_PORT/,
+  },
+  ...Object.fromEntries(
+    `FLOTILLA_ENDPOINT FLOTILLA_ENPOINTS FLOTILLA_END_POINTS FLOTILA_ENDPOINTS flotilla_endpoints
+    FLOTILLA_TOKNE FLOTILLA_TOKEN_FILE FLOTILLA_CA_FILE FLOTILLA_CERTS FLOTILLA_KEYFILE
+    FLOTILLA_CONTXT FLOTILLA_TIMEOUT_MS FLOTILLA_HTTPPORT`
+      .split(/\s+/)
+      .map((name): [string, Case] => [
+        `the misspelled ${name}`,
+        {
+          env: { [name]: "a:1" },
+          outcome: new RegExp(`${name} is not a setting; did you mean FLOTILLA_`),
+          ...(name === "FLOTILLA_ENDPOINT" && { isReal: true }),
+        },
+      ]),
+  ),
+  "a near miss of a variable whose option is given": {
+    env: { FLOTILLA_ENDPOINT: "a:1" },
+    given: { endpoints: "a:1" },
+    outcome: atA,
+  },
+  "the variables of nodes, tools, child programs, Kubernetes and the user": {
+    env: {
+      ...Object.fromEntries(
+        [
+          ...Object.keys(settingsTable).map(variableOf),
+          ...`HTTP_PORT_2 LOCK LOCK_TOKEN JOB JOB64 ATTEMPT RETRY_FILE TEST_KEYS SERVICE_HOST
+          HTTP_PORT_7000_TCP URL PORT DB`
+            .split(/\s+/)
+            .map((end) => `FLOTILLA_${end}`),
+        ].map((name) => [name, "8080"]),
+      ),
+      FLOTILLA_HTTPS_PORT: "tcp://a:1",
+    },
+    outcome: local,
   },
   "FLOTILLA_HTTP_PORT above 65535": {
     env: { FLOTILLA_HTTP_PORT: "80800" },

@@ -7,6 +7,7 @@ import { mock } from "node:test";
 import { Caller } from "../../../client/connection/caller.ts";
 import { Input } from "../../../client/cli/base/input.ts";
 import { callerFor } from "../../../client/cli/connect/settings.ts";
+import { checkVariables } from "../../../client/cli/variables.ts";
 import { FlotillaClient } from "../../../client/api/flotilla.ts";
 import { NodeTransport } from "../../../client/connection/transport/node-transport.ts";
 import type { Duration } from "../../../client/base/time.ts";
@@ -55,7 +56,9 @@ async function callerOf({ program, given, env, usesVariables }: Trial): Promise<
     .map(([name, text]) => [name.replace("FLOTILLA_", "").toLowerCase(), text]);
   const values: Trial["given"] = { ...Object.fromEntries(variables), ...given };
   if (program === "command") {
-    return callerFor(new Input([], values, new Set(Object.keys(given))));
+    const input = new Input([], values, new Set(Object.keys(given)));
+    checkVariables(input);
+    return callerFor(input);
   }
   const { endpoints = "", token, timeout } = values;
   const [ca, cert, key] = [values.ca, values.cert, values.key].map(

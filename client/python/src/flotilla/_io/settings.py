@@ -17,6 +17,7 @@ import httpx
 
 from .._core.runtime import monotonic
 from .._core.values import Duration
+from .variables import refuse_misspelled
 
 _MEMBERS = ("endpoints", "token", "ca", "cert", "key")
 #: The command also takes a byte order mark for a blank.
@@ -62,6 +63,8 @@ def resolve(endpoints: Endpoints, options: Options) -> Settings:
     """Arguments take precedence over the environment, and that over the saved context."""
     if unknown := options.keys() - Options.__annotations__.keys():
         raise TypeError(f"unknown arguments: {', '.join(sorted(unknown))}")
+    arguments = {"endpoints": endpoints, **options}
+    refuse_misspelled([name for name, value in arguments.items() if value is not None])
     given = {
         name: text for name in _MEMBERS if (text := os.environ.get(f"FLOTILLA_{name.upper()}"))
     }
