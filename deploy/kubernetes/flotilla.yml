@@ -90,6 +90,10 @@ spec:
   template:
     metadata:
       labels: { app.kubernetes.io/name: flotilla }
+      annotations:
+        {
+          "flotilla/placement": "Each voter needs a machine of its own, and is Pending without one. Add a machine, or see allowSharedMachines in docs/kubernetes.md.",
+        }
     spec:
       # The longest wait of the guard, and a minute to hand over leaderships and finish requests.
       terminationGracePeriodSeconds: 960
@@ -108,14 +112,13 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       affinity:
         podAntiAffinity:
-          # Kubernetes prefers a separate machine for each node, but does not require it. So all
-          # nodes can start even if there are fewer machines than nodes.
-          preferredDuringSchedulingIgnoredDuringExecution:
-            - weight: 100
-              podAffinityTerm:
-                topologyKey: kubernetes.io/hostname
-                labelSelector:
-                  matchLabels: { app.kubernetes.io/name: flotilla }
+          # One machine with two voters could take a majority with it. A pod stays `Pending` until
+          # a machine without a voter has room for it. To try Flotilla on fewer machines, leave out
+          # `affinity`, or set `allowSharedMachines` in the chart.
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: { app.kubernetes.io/name: flotilla }
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: topology.kubernetes.io/zone

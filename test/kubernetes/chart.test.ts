@@ -55,6 +55,18 @@ test("helm lint accepts the chart", { skip }, async () => {
   await helm("lint", "--strict", chart, allValues, "--set=monitoring.enabled=true");
 });
 
+test("voters need separate machines by default, and their pods say so", { skip }, async () => {
+  const rulesOf = async (values: object) => {
+    const objects = await objectsOf({ "readers.count": 1, ...values });
+    return ["N", "N-reader"].map((name) => {
+      const text = JSON.stringify(objects[`StatefulSet/${name}`]);
+      return text.match(/(required|preferred)(?=DuringScheduling)|Pending/g)?.join();
+    });
+  };
+  assert.deepEqual(await rulesOf({}), ["Pending,required", "preferred"]);
+  assert.deepEqual(await rulesOf({ allowSharedMachines: true }), ["preferred", "preferred"]);
+});
+
 test("the plain manifests are those that scripts/manifests.ts generates", { skip }, async () => {
   for (const [path, text] of await plainManifests(helmPath)) {
     assert.equal(await readFile(path, "utf8"), text, `run scripts/manifests.ts for ${path}`);

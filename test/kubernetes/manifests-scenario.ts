@@ -96,6 +96,7 @@ function adapted(text: string, tag: string, replicas = 3, format = "text"): stri
     .replace("flotilla:local", `flotilla:${tag}`)
     .replace("IfNotPresent", "Never")
     .replace("500m", "100m")
+    .replace(/^ {6}affinity:\n( {8}.*\n)+/m, "")
     .replace("replicas: 3", `replicas: ${replicas}`)
     .replace(/^( +)env:\n/m, `$&${variables.join("")}`);
 }

@@ -5,6 +5,7 @@ import { test } from "node:test";
 import { ApiServer } from "../ecosystem/support/api-server.ts";
 import { Programs, whyMissing } from "../ecosystem/support/programs.ts";
 import { startEtcd } from "../ecosystem/support/servers.ts";
+import { temporaryDirectory } from "../support/temporary.ts";
 import { root } from "../tiers.ts";
 import { allValues, helm } from "./helm.ts";
 import { previousCommit } from "./images.ts";
@@ -69,6 +70,34 @@ test("a real kube-apiserver", { skip }, async (t) => {
       assert.equal(await ids(), before);
     });
   }
+
+  await t.test("upgrades voters that share a machine only if that is allowed", async () => {
+    const release = await releaseIn("shared");
+    const previous = await release.previousChart(await temporaryDirectory(t));
+    await release.helm("install", "flotilla", previous);
+    await release.kubectl("create", "serviceaccount", "default");
+    const { spec } = JSON.parse(await release.kubectl("get", "sts/flotilla", "--output=json"));
+    spec.template.spec.volumes.push({ name: "data", emptyDir: {} });
+    const place = (at: number, nodeName: string): Promise<void> => {
+      const pod = {
+        metadata: { name: `flotilla-${at}` },
+        spec: { ...spec.template.spec, nodeName },
+      };
+      return release.apply(JSON.stringify({ apiVersion: "v1", kind: "Pod", ...pod }));
+    };
+    const rulesAfter = async (...flags: string[]): Promise<readonly string[]> => {
+      await release.helm("upgrade", "flotilla", chart, ...flags);
+      const output = "--output=jsonpath={..podAntiAffinity}";
+      const rules = JSON.parse(await release.kubectl("get", "sts/flotilla", output));
+      return Object.keys(rules).map((name) => name.replace(/During.*/, ""));
+    };
+    await place(0, "a");
+    await place(1, "b");
+    assert.deepEqual(await rulesAfter("--reuse-values"), ["required"]);
+    await place(2, "a");
+    await assert.rejects(rulesAfter(), /flotilla-0 and flotilla-2 share the machine a/);
+    assert.deepEqual(await rulesAfter("--set=allowSharedMachines=true"), ["preferred"]);
+  });
 
   await t.test("upgrades chart 0.3.0 unless that endangers its pods, and rolls back", async () => {
     await upgradeUnguarded(await releaseIn("unguarded"), programs.directory);

@@ -12,6 +12,8 @@ export const chart = join(root, "deploy/helm/flotilla");
 
 /** Six nodes must fit on two cores, and no image comes from a registry. */
 const fitting = "--set=requests.cpu=100m,image.pullPolicy=Never";
+/** All pods run on one machine. The charts of earlier releases refuse this value. */
+const sharing = "--set=allowSharedMachines=true";
 
 /** The state of a pod, as far as the scenarios need it. */
 export interface Pod {
@@ -96,7 +98,7 @@ export class Release {
 
   /** Installs or upgrades the chart with these flags, and without the values file. */
   install(...flags: string[]): Promise<string> {
-    return this.helm("upgrade", "--install", this.name, chart, fitting, ...flags);
+    return this.helm("upgrade", "--install", this.name, chart, fitting, sharing, ...flags);
   }
 
   /** Changes the values file, and returns the arguments with which Helm installs it. */
@@ -109,7 +111,8 @@ export class Release {
     }
     const file = join(this.#programs.directory, `${this.namespace}-${this.name}.json`);
     await writeFile(file, JSON.stringify(tree));
-    return ["upgrade", "--install", this.name, folder, fitting, `--values=${file}`];
+    const fitted = folder === chart ? [fitting, sharing] : [fitting];
+    return ["upgrade", "--install", this.name, folder, ...fitted, `--values=${file}`];
   }
 
   /** Changes the values file and upgrades, as the manual says. */

@@ -3,6 +3,9 @@
 
 # Number of nodes that vote, from 3 to 32. Lowering it first moves the data off the highest nodes.
 nodes: 3
+# Lets several of them run on one machine, whose loss can then stop the cluster and lose writes.
+# Without it, a pod is `Pending` until it has a machine of its own.
+allowSharedMachines: false
 
 image:
   repository: flotilla

@@ -11,6 +11,8 @@
 {{- $_ := set $annotations "checksum/service-account" (toJson . | sha256sum) }}
 {{- end }}
 {{- range (include "flotilla.sets" . | fromJson).sets }}
+{{- $isApart := not (or .isReader $values.allowSharedMachines) }}
+{{- $why := "Each voter needs a machine of its own, and is Pending without one. Add a machine, or see allowSharedMachines in docs/kubernetes.md." }}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -39,7 +41,7 @@ spec:
   template:
     metadata:
       labels: { app.kubernetes.io/name: {{ .name }} }
-      {{- with $annotations }}
+      {{- with merge (ternary (dict "flotilla/placement" $why) dict $isApart) $annotations }}
       annotations: {{ toJson . }}
       {{- end }}
     spec:
@@ -60,14 +62,22 @@ spec:
       {{- end }}
       affinity:
         podAntiAffinity:
-          # Kubernetes prefers a separate machine for each node, but does not require it. So all
-          # nodes can start even if there are fewer machines than nodes.
+          {{- if $isApart }}
+          # One machine with two voters could take a majority with it. A pod stays `Pending` until
+          # a machine without a voter has room for it. To try Flotilla on fewer machines, leave out
+          # `affinity`, or set `allowSharedMachines` in the chart.
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: { app.kubernetes.io/name: {{ .name }} }
+          {{- else }}
           preferredDuringSchedulingIgnoredDuringExecution:
             - weight: 100
               podAffinityTerm:
                 topologyKey: kubernetes.io/hostname
                 labelSelector:
                   matchLabels: { app.kubernetes.io/name: {{ .name }} }
+          {{- end }}
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: topology.kubernetes.io/zone
