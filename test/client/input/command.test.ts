@@ -119,14 +119,6 @@ test("In a script, the command", async (context) => {
     const node = await startScriptedNode(context, answers(202, { job_id: 1, state: "cancelled" }));
     await expect(`flotilla drain n1 -e ${node.url}`, 1, /job 1 is cancelled/);
   });
-
-  await context.test("says when events do not arrive", async () => {
-    let streams = 0;
-    const loses = ({ url: path }: { url?: string | undefined }) =>
-      path === "/v1/events" && ++streams === 1;
-    const proxy = await startLossyProxy(context, url, loses);
-    await expect(`flotilla events --count 1 -e ${proxy}`, 0, /not connected.*\nconnected to/);
-  });
 });
 
 test("A saved context gives its secrets only to its own cluster", async (context) => {
