@@ -11,7 +11,7 @@ import type { Caller } from "../../connection/caller.ts";
 import { advised } from "../base/advice.ts";
 import { Exit } from "../base/failure.ts";
 import { inputName, isStandardInput, readChunks, reasonOf, type Input } from "../base/input.ts";
-import { entryJson, note, sizeText, write } from "../base/output.ts";
+import { entryJson, sizeText, write } from "../base/output.ts";
 import { startProgress } from "../base/progress.ts";
 
 /** Large values up to this size are loaded, so that JSON can show text as text. */
@@ -48,7 +48,7 @@ export async function storeArgument<Result>(
   }
 }
 
-/** Yields the bytes of a file or a pipe. Throws or warns if another program may have read them. */
+/** Yields the bytes of a file or a pipe. Throws if their program may have failed or read them. */
 async function* unlessUsed(input: Input, path: string | undefined, signal: AbortSignal) {
   let isEmpty = true;
   for await (const chunk of readChunks(path, signal)) {
@@ -63,11 +63,8 @@ async function* unlessUsed(input: Input, path: string | undefined, signal: Abort
   if (isStandardInput(path) && stats.isFile() && stats.size > 0) {
     throw new Error(`${name} is a file that has been read to its end; nothing was stored`);
   }
-  if (input.has("refuseEmpty")) {
-    throw new Error(`${name} is empty; nothing was stored`);
-  }
-  if (!stats.isFile()) {
-    note(`flotilla: ${name} is empty, so the value has 0 bytes; --refuse-empty prevents that`);
+  if (input.has("refuseEmpty") || !stats.isFile()) {
+    throw new Error(`${name} is empty; nothing was stored. For an empty value, give "" instead`);
   }
 }
 

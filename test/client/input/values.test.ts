@@ -150,9 +150,11 @@ test("The client", async (context) => {
     await client.put("input", "kept");
     const file = await shell('{ cat >/dev/null; "$0" "$1" put input; } <"$2"');
     assert.match(file.stderr, /has been read to its end/);
-    assert.match((await shell(': | "$0" "$1" put input --refuse-empty')).stderr, /is empty/);
+    for (const script of [': | "$0" "$1" put input', '"$0" "$1" put input </dev/null']) {
+      assert.match((await shell(script)).stderr, /is empty; nothing was stored/);
+    }
     assert.equal(await read("input"), "kept");
-    assert.match((await shell(': | "$0" "$1" put input')).stderr, /has 0 bytes/);
+    await shell(': | "$0" "$1" put input ""');
     assert.equal(await read("input"), "");
   });
 
