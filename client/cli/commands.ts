@@ -55,7 +55,7 @@ export const programs: Readonly<Record<string, Program>> = {
 };
 
 const ttlOption = { "--ttl <duration>": "delete the key after this time, such as 30s or 1h" };
-const emptyOption = { "--refuse-empty": "fail if the file or the standard input has no bytes" };
+const emptyOption = { "--refuse-empty": "also refuse an empty file, not only an empty pipe" };
 const countOption = { "--count <n>": "stop after this number of lines" };
 const largeOption = { "--omit-large": "in JSON, show only size and digest of a large value" };
 const graceOption = {
@@ -148,11 +148,12 @@ const keyCommands: readonly (CommandDescription | LocalCommandDescription)[] = [
   {
     usage: "export [prefix]",
     formats: ["json", "raw"],
-    summary: "print keys with their values, one JSON document per line",
+    summary: "print the keys and values of one moment, one JSON document per line",
     options: {
       "--stale": "include shards that have lost their majority; values may be older",
-      "--snapshot":
-        "export one moment, so never half a transaction; needs admin, and does not sort",
+      "--snapshot": "read a prefix from a backup, which outlasts any writes; needs admin",
+      "--live": "take each key as it is when it is read, so possibly half a transaction",
+      "--native-only": "export all native keys, although namespaces have keys, too",
     },
     examples: [
       "flotilla export session/ > sessions.ndjson",
@@ -171,7 +172,9 @@ const keyCommands: readonly (CommandDescription | LocalCommandDescription)[] = [
       "--on-conflict <action>": "for keys that exist: overwrite (the default), skip or fail",
       "--dry-run": "check the file and count its keys, but store nothing",
       "--skip <n>": "leave out the first n keys, to continue an import that has failed",
-      "--partial": "accept an export that was cut off or lacks keys",
+      "--partial": "accept a file that was cut off, or lacks keys or all values",
+      "--drop-leases": "store the leased keys of an etcd file, which then never expire",
+      "--drop-fields": "leave out unknown fields and columns, flags and metadata",
       "--from-etcd <address>": "copy the etcd that runs at this address, instead of a file",
       "--namespace <name>": "copy etcd into this new or empty namespace, with revisions and leases",
       "--etcd-ca <file>": "the authority that has signed the certificate of etcd",
@@ -345,7 +348,7 @@ const clusterCommands: readonly CommandDescription[] = [
   },
   {
     usage: "events",
-    summary: "print what happens in the cluster, such as lost nodes and new leaders",
+    summary: "print what happens on all nodes, such as lost nodes and new leaders",
     options: countOption,
     examples: ["flotilla events --count 1"],
     load: async () => (await import("./health/events.ts")).events,

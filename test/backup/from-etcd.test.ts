@@ -179,10 +179,17 @@ test("a running etcd moves into Flotilla, and on through a backup", { skip }, as
     assert.equal(await (await fetch(`${first.urls[0]}/v1/kv/e/twice`)).text(), "third");
   });
 
-  await context.test("an export says that it lacks the namespaces", async () => {
-    assert.match(await flotilla(0, "export"), /lacks the keys of namespaces: shop, half\./);
-    assert.match(await flotilla(0, "export", "e/"), /no users, roles or namespaces/);
-  });
+  await context.test(
+    "a whole export is refused, because it would lack the namespaces",
+    async () => {
+      assert.match(
+        await flotilla(1, "export"),
+        /lacks the keys of namespaces: shop.*--native-only/,
+      );
+      assert.match(await flotilla(0, "export", "--native-only"), /"export_count"/);
+      assert.match(await flotilla(0, "export", "e/"), /no users, roles or namespaces/);
+    },
+  );
 
   await context.test("a backup restores all namespaces, or one under another name", async () => {
     const [one, two] = [join(first.directory, "one"), join(first.directory, "two")];

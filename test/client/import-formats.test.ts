@@ -7,9 +7,10 @@ import type { ImportItem } from "../../client/cli/formats/items.ts";
 import { JsonReader } from "../../client/cli/formats/json-reader.ts";
 import { fuzzParameters } from "../support/seed.ts";
 
-async function read(content: string | Buffer, format?: FileFormat, mayBePartial = false) {
+async function read(content: string | Buffer, format?: FileFormat, options = {}) {
   const warnings: string[] = [];
-  const reading = { name: "file", mayBePartial, warn: (text: string) => warnings.push(text) };
+  const warn = (text: string) => warnings.push(text);
+  const reading = { name: "file", mayBePartial: false, warn, ...options };
   const chunks = Readable.from([Buffer.from(content)]);
   const items: ImportItem[] = await Readable.from(readItems(chunks, format, reading)).toArray();
   const values = Object.fromEntries(items.map(({ key, value }) => [`${key}`, `${value}`]));
@@ -19,13 +20,13 @@ async function read(content: string | Buffer, format?: FileFormat, mayBePartial 
 const base64 = (text: string) => Buffer.from(text).toString("base64");
 const lines = (...documents: object[]) => documents.map((each) => JSON.stringify(each)).join("\n");
 
-test("import checks the state of a job, and passes over foreign data with that name", async () => {
+test("import checks the state of a job, and refuses foreign data with that name", async () => {
   const job = { attempts: 2, last_error: "no", delay_ms: 5 };
   const file = (state: unknown) => lines({ key: "a", value: "b", job_state: state });
   const own = await read(file(job));
   assert.deepEqual([own.items[0]?.job, own.warnings], [job, ""]);
   for (const foreign of ["done", { status: "done" }, ["done"]]) {
-    assert.match((await read(file(foreign))).warnings, /"job_state" is unknown/);
+    await assert.rejects(read(file(foreign)), /"job_state" cannot be stored/);
   }
   for (const wrong of [{ delay_ms: -1 }, { delay: "1h" }, { last_error: "é".repeat(501) }]) {
     await assert.rejects(read(file({ ...job, ...wrong })), /"job_state" must be/);
@@ -156,12 +157,44 @@ test("import keeps values as they are written", async () => {
   assert.deepEqual(forced.values, { key: "a", value: "b" });
 });
 
-test("import warns of everything that it does not store", async () => {
-  const etcd = await read(lines({ kvs: [{ key: "YQ==", value: "Yg==", lease: 7 }], more: true }));
-  assert.match(etcd.warnings, /lease.*\n.*more keys/);
-  assert.match((await read('[{"key":"a","flags":1,"value":""}]')).warnings, /flags/);
-  assert.match((await read("key,value,note\na,b,c")).warnings, /"note" is unknown/);
-  assert.match((await read("")).warnings, /empty/);
+describe("import refuses a loss, unless an option accepts it", () => {
+  const header = { revision: 9 };
+  const kv = { key: "YQ==", value: "Yg==" };
+  const etcd = (kvs: object[], more = {}) => lines({ header, kvs, ...more });
+  const partial = ["--partial", { mayBePartial: true }] as const;
+  const fields = ["--drop-fields", { dropsFields: true }] as const;
+  for (const [name, content, [flag, options]] of [
+    ["a lease", etcd([{ ...kv, lease: 7 }]), ["--drop-leases", { dropsLeases: true }]],
+    ["a limit of etcd", etcd([kv], { more: true }), partial],
+    ["a higher count of etcd", etcd([kv], { count: 2 }), partial],
+    ["keys without values", etcd([{ key: "YQ==" }]), partial],
+    [
+      "a missing line",
+      lines({ key: "a", value: "", export_start: true, export_count: 2 }),
+      partial,
+    ],
+    ["Consul's flags", '[{"key":"a","flags":1,"value":""}]', fields],
+    ["Cloudflare's metadata", '[{"key":"a","value":"","base64":true,"metadata":{}}]', fields],
+    ["an unknown field", lines({ key: "a", value: "b", note: "c" }), fields],
+    ["an unknown column", "key,value,note\na,b,c", fields],
+  ] as const) {
+    test(name, async () => {
+      await assert.rejects(read(content), new RegExp(flag));
+      assert.deepEqual(Object.keys((await read(content, undefined, options)).values), ["a"]);
+    });
+  }
+
+  test("but empty values, fields and files are none", async () => {
+    assert.deepEqual((await read(etcd([{ key: "Yg==" }, kv]))).values, { b: "", a: "b" });
+    assert.deepEqual((await read("key,value,note\na,b,")).values, { a: "b" });
+    assert.match((await read("")).warnings, /empty/);
+  });
+
+  test("and yields no key of a file without values", async () => {
+    const chunks = Readable.from([Buffer.from(etcd([{ key: "YQ==" }, { key: "Yg==" }]))]);
+    const items = readItems(chunks, undefined, { name: "pipe", mayBePartial: false, warn() {} });
+    await assert.rejects(items.next(), /--keys-only/);
+  });
 });
 
 test("import notices an export whose end is missing, also before another export", async () => {
@@ -170,10 +203,12 @@ test("import notices an export whose end is missing, also before another export"
   assert.equal((await read(lines(first, last, first, last))).warnings, "");
   await assert.rejects(read(lines(first)), /incomplete/);
   await assert.rejects(read(lines(first, first, last)), /incomplete/);
-  assert.match((await read(lines(first), undefined, true)).warnings, /incomplete/);
+  assert.match(
+    (await read(lines(first), undefined, { mayBePartial: true })).warnings,
+    /incomplete/,
+  );
   await assert.rejects(read(lines({ export_start: true })), /incomplete/);
-  const edited = await read(lines(first, { ...last, export_count: 3 }));
-  assert.match(edited.warnings, /had 3 keys, but this file has 2/);
+  assert.equal((await read(lines(first, last, { key: "added", value: "" }))).warnings, "");
 });
 
 test("JSON is read the same wherever its pieces end", async () => {
@@ -202,14 +237,14 @@ describe("a bulk file of Cloudflare", () => {
   const plain = { key: "plain", value: "text" };
   const file = (...pairs: object[]) => JSON.stringify([plain, ...pairs], null, 2);
 
-  test("keeps its times to live and its bytes, and warns of metadata", async (context) => {
+  test("keeps its times to live and its bytes", async (context) => {
     context.mock.method(Date, "now", () => 1_800_000_000_000);
-    const { items, values, warnings } = await read(
+    const { items, values } = await read(
       file(
         { key: "ttl", value: "a", expiration_ttl: 600, expiration: 1 },
         { key: "at", value: "b", expiration: 1_800_000_060, expiration_ttl: null },
         { key: "over", value: "c", expiration: 1_700_000_000, base64: false },
-        { key: "bytes", value: base64("d"), base64: true, metadata: { a: 1 } },
+        { key: "bytes", value: base64("d"), base64: true, metadata: null },
       ),
     );
     assert.deepEqual(values, { plain: "text", ttl: "a", at: "b", over: "c", bytes: "d" });
@@ -217,7 +252,6 @@ describe("a bulk file of Cloudflare", () => {
       items.map(({ ttlMs }) => ttlMs),
       [null, 600_000, 60_000, 0, null],
     );
-    assert.match(warnings, /"metadata".* not stored/);
   });
 
   test("is refused if a field is wrong", async () => {
@@ -238,8 +272,7 @@ describe("a bulk file of Cloudflare", () => {
       for (const field of [{ expiration_ttl: 600 }, { expiration: 1 }, { base64: false }]) {
         await assert.rejects(read(file({ ...plain, ...field }), format), /--format cloudflare/);
       }
-      const { warnings } = await read(file({ ...plain, metadata: {} }), format);
-      assert.match(warnings, /"metadata".* not stored/);
+      await assert.rejects(read(file({ ...plain, metadata: {} }), format), /"metadata" cannot/);
     }
   });
 });

@@ -188,6 +188,42 @@ test("export and import", async (context) => {
     );
   });
 
+  await context.test("have one moment or fail, whatever is written meanwhile", async () => {
+    const filler = numbered(8000).map((line) => line.replace("new", "x".repeat(200)));
+    await importFile(filler, "--prefix moment/m");
+    const during = async (words: string[], writtenMiB: number) => {
+      await client.put("moment/z", "order");
+      const child = spawn(process.execPath, [commandSource, ...words, "--endpoints", url]);
+      context.after(() => child.kill());
+      const ended = Promise.all([once(child, "close"), text(child.stderr)]);
+      // The export waits for its reader.
+      await once(child.stdout, "readable");
+      await client.transaction(async (txn) => {
+        txn.delete("moment/z");
+        txn.put("moment/a", "order");
+      });
+      for (let count = 0; count < 2 * writtenMiB; count++) {
+        await client.put(`moment/n${count % 4}`, Buffer.alloc(512 * 1024));
+      }
+      const orders = (await text(child.stdout)).match(/"moment\/[az]"/g);
+      const [[code], stderr] = await ended;
+      await client.delete("moment/a");
+      return { code, stderr, orders: orders?.join() };
+    };
+    for (const [words, writtenMiB] of [
+      [["export", "moment/"], 0],
+      [["export"], 40],
+    ] as const) {
+      const { code, stderr, orders } = await during([...words], writtenMiB);
+      assert.deepEqual([code, orders], [0, '"moment/z"'], stderr);
+    }
+    const { code, stderr } = await during(["export", "moment/"], 40);
+    assert.equal(code, 1);
+    assert.match(stderr, /incomplete.*\n.*--snapshot.*--live/);
+    assert.equal((await during(["export", "moment/", "--live"], 0)).code, 0);
+    await client.deletePrefix("moment/");
+  });
+
   const member = (key: string, name: string, field = "ttl_group") =>
     `${JSON.stringify({ key, value: "new", ttl: "2h", [field]: name })}\n`;
   const members = async (prefix: string) =>
@@ -349,7 +385,7 @@ test("an export that fails keeps its keys, and has no mark at its end", async (c
   const items = [{ key: "due", value: "v", expires_in_ms: 0 }];
   const page = answers(200, { items, more: true, next_cursor: "next" });
   const { url } = await startScriptedNode(context, page, refuses(503, "no_leader"));
-  const { code, stdout, stderr } = await run(url, ["export"]);
+  const { code, stdout, stderr } = await run(url, ["export", "k"]);
   assert.equal(code, 5);
   assert.match(stderr, /incomplete: it has 1 key/);
   assert.match(stdout, /^\{"key":"due".*"expires_in_ms":1,"export_start":true\}\n$/);
@@ -359,7 +395,7 @@ test("an export of one moment exits with 5 in each way in which it can lose a no
   const givesUp = (_request, response) => response.end(encodeFailure("n2 does not answer"));
   for (const step of [breaksOff, givesUp, refuses(503, "backup_failed")]) {
     const { url } = await startScriptedNode(context, step);
-    const { code, stderr } = await run(url, ["export", "--snapshot"]);
+    const { code, stderr } = await run(url, ["export", "k", "--snapshot"]);
     assert.equal(code, 5, stderr);
     assert.match(stderr, /The export is incomplete/);
   }
@@ -369,7 +405,7 @@ test("an export into a closed pipe does not wait for the page that it has reques
   const items = ["a", "b", "c"].map((key) => ({ key, value: "v".repeat(70_000) }));
   const page = answers(200, { items, more: true, next_cursor: "next" });
   const { url, keys } = await startScriptedNode(context, page, isSilent);
-  const child = spawn(process.execPath, [commandSource, "export", "--endpoints", url]);
+  const child = spawn(process.execPath, [commandSource, "export", "k", "--endpoints", url]);
   child.stdout.destroy();
   const [[code], stderr] = await Promise.all([once(child, "close"), text(child.stderr)]);
   assert.deepEqual([code, stderr], [0, ""]);
@@ -380,7 +416,7 @@ test("an export that is killed early leaves its first mark", async (context) => 
   const items = ["a", "b", "c"].map((key) => ({ key, value: "v" }));
   const page = answers(200, { items, more: true, next_cursor: "next" });
   const { url, keys } = await startScriptedNode(context, page, isSilent);
-  const { child, ended } = start(url, ["export"]);
+  const { child, ended } = start(url, ["export", "k"]);
   // The second page is requested again long after the first one was handled.
   await eventually("a third request", 60_000, async () => keys.length > 2 || null);
   child.kill("SIGKILL");
@@ -389,7 +425,7 @@ test("an export that is killed early leaves its first mark", async (context) => 
 
 test("an export that fails before its first key does not look like an empty one", async (context) => {
   const { url } = await startScriptedNode(context, answers(403, { code: "forbidden" }));
-  const { code, stdout } = await run(url, ["export"]);
+  const { code, stdout } = await run(url, ["export", "k"]);
   assert.notEqual(code, 0);
   assert.equal(stdout, '{"export_start":true}\n');
 });

@@ -44,7 +44,7 @@ test("With unusual input,", async (context) => {
 
   await context.test("export says what it lacks, even without /v1/cluster", async () => {
     await client.put("a", "1");
-    const line = `flotilla export --endpoints ${proxy.url} | gzip > all.gz`;
+    const line = `flotilla export --native-only --endpoints ${proxy.url} | gzip > all.gz`;
     await expect(line, 0, /no users, roles or namespaces. `flotilla backup`/);
   });
 

@@ -31,11 +31,14 @@ export interface ImportItem {
 /** The name and the options of the file that is being read. */
 export interface ReadContext {
   readonly name: string;
-  /** Whether to accept an export whose end is missing. */
+  /** Whether to accept a file that lacks keys or values. */
   readonly mayBePartial: boolean;
+  /** Whether to accept keys whose lease, or other fields, cannot be stored. */
+  readonly dropsLeases?: boolean;
+  readonly dropsFields?: boolean;
   /** Whether large values will be read. Otherwise they are only checked. */
   readonly keepsLarge?: boolean;
-  /** Tells the user about something that the import does not keep. Repetitions are dropped. */
+  /** Tells the user about something odd in the file. Repetitions are dropped. */
   warn(text: string): void;
 }
 
@@ -114,6 +117,21 @@ export class FileLine {
     };
   }
 
+  /** Throws if a field that cannot be stored has a value, unless the user has given it up. */
+  drop(name: string, field: unknown): void {
+    if ((field ?? "") !== "" && this.#context.dropsFields !== true) {
+      throw this.error(`the field ${quoted(name)} cannot be stored; --drop-fields leaves it out`);
+    }
+  }
+
+  /** Throws because the file lacks something, unless the user has accepted that. */
+  lack(cause: string): void {
+    if (!this.#context.mayBePartial) {
+      throw this.error(`${cause}; --partial accepts such a file`);
+    }
+    this.#context.warn(cause);
+  }
+
   /** Returns the UTF-8 of a field. */
   text(field: unknown, name: string): Buffer {
     if (typeof field !== "string") {
@@ -145,7 +163,7 @@ export class FileLine {
         const known = "key, key64, value, encoding, content_type, ttl, ttl_group and expires_in_ms";
         throw this.error(`the field ${quoted(name)} is unknown; the fields are ${known}`);
       }
-      this.#context.warn(`the field ${quoted(name)} is unknown, and is not stored`);
+      this.drop(name, fields[name]);
     }
   }
 

@@ -65,13 +65,11 @@ export async function* readExport(
     await parts?.close();
   }
   if (openExports > 0) {
-    const cause = `the export is incomplete: it was cut off, and its last line is missing, or it lacks shards or damaged keys`;
-    if (!context.mayBePartial) {
-      throw last.error(`${cause}; --partial accepts such a file`);
-    }
-    context.warn(cause);
-  } else if (declaredCount !== null && declaredCount !== count) {
-    context.warn(`the export had ${counted(declaredCount, "key")}, but this file has ${count}`);
+    last.lack(
+      "the export is incomplete: it was cut off, and its last line is missing, or it lacks shards or damaged keys",
+    );
+  } else if (declaredCount !== null && declaredCount > count) {
+    last.lack(`the export had ${counted(declaredCount, "key")}, but this file has ${count}`);
   }
 }
 
@@ -103,15 +101,6 @@ function refuseForeign(fields: ItemFields, where: FileLine): void {
   }
 }
 
-/** Warns of the fields that have a value and another name than these. */
-function warnOfOthers(fields: ItemFields, known: RegExp, context: ReadContext): void {
-  for (const [name, value] of Object.entries(fields)) {
-    if (value !== null && !known.test(name)) {
-      context.warn(`the field ${quoted(name)} is not stored`);
-    }
-  }
-}
-
 /** Refuses a large value whose last parts are missing, or leaves it out with `--partial`. */
 async function dropIncomplete(parts: LargeValueParts | null, context: ReadContext): Promise<void> {
   if (parts === null) {
@@ -125,6 +114,8 @@ async function dropIncomplete(parts: LargeValueParts | null, context: ReadContex
   context.warn(`${cause}, and is left out`);
 }
 
+const consulNames = /^(key|value|flags|(lock|create|modify)index|base64)$/i;
+
 /** Reads the output of `consul kv export`. */
 export async function* readConsul(
   pieces: AsyncIterable<string>,
@@ -132,11 +123,13 @@ export async function* readConsul(
 ): AsyncGenerator<ImportItem> {
   for await (const [fields, where] of objectsOf(new JsonReader(pieces, context.name), context)) {
     refuseForeign(fields, where);
-    warnOfOthers(fields, /^(key|value|flags|(lock|create|modify)index|base64)$/i, context);
+    for (const name of Object.keys(fields).filter((each) => !consulNames.test(each))) {
+      where.drop(name, fields[name]);
+    }
     // Consul's HTTP API has the same names with capitals.
     const { key = fields["Key"], value = fields["Value"], flags = fields["Flags"] } = fields;
     if (Number(flags ?? 0) !== 0) {
-      context.warn("some keys have flags, which are not stored");
+      where.drop("flags", flags);
     }
     yield bytesItem(where.text(key, "key"), value, where);
   }
@@ -148,13 +141,11 @@ export async function* readCloudflare(
   context: ReadContext,
 ): AsyncGenerator<ImportItem> {
   for await (const [fields, where] of objectsOf(new JsonReader(pieces, context.name), context)) {
-    const { expiration: _at, expiration_ttl: _ttl, base64, metadata = null, ...others } = fields;
+    const { expiration: _at, expiration_ttl: _ttl, base64, metadata, ...others } = fields;
     if (typeof (base64 ?? false) !== "boolean") {
       throw where.error(`"base64" must be true or false, not ${quoted(base64)}`);
     }
-    if (metadata !== null) {
-      context.warn(`the field "metadata" is not stored`);
-    }
+    where.drop("metadata", metadata);
     const leftMs = cloudflareTtlMs(fields, where);
     yield where.item({
       ...others,
@@ -186,50 +177,65 @@ function cloudflareTtlMs(fields: ItemFields, where: FileLine): number | null {
   return Math.max(0, leftMs);
 }
 
+/** Number of keys without a value after which a file counts as one of `--keys-only`. */
+const valuelessMax = 10_000;
+
 /** Reads the output of `etcdctl get -w json`, or only the objects of its list `kvs`. */
 export async function* readEtcd(
   pieces: AsyncIterable<string>,
   context: ReadContext,
 ): AsyncGenerator<ImportItem> {
+  // etcd omits an empty value, so the first keys wait until one shows that the file has values.
+  const held: ImportItem[] = [];
+  let hasValues = context.mayBePartial;
+  for await (const [{ key, value, lease }, where] of etcdKeysOf(pieces, context)) {
+    if (Number(lease ?? 0) !== 0 && context.dropsLeases !== true) {
+      throw where.error(
+        "the key has a lease, whose time is not in the file. Use --from-etcd, or add --drop-leases to store such keys for good",
+      );
+    }
+    held.push(bytesItem(where.base64(key, "key"), value ?? "", where));
+    hasValues ||= (value ?? "") !== "";
+    if (hasValues) {
+      yield* held.splice(0);
+    } else if (held.length === valuelessMax) {
+      break;
+    }
+  }
+  if (held[0] !== undefined) {
+    new FileLine(context, held[0].line).lack("the keys have no values, as after --keys-only");
+  }
+}
+
+async function* etcdKeysOf(
+  pieces: AsyncIterable<string>,
+  context: ReadContext,
+): AsyncGenerator<[ItemFields, FileLine]> {
   const reader = new JsonReader(pieces, context.name);
   for await (const _ of documentsOf(reader)) {
     const where = new FileLine(context, reader.line);
     const fields: Record<string, unknown> = {};
-    let hasList = false;
+    let count: number | null = null;
     for await (const name of reader.names()) {
       if (name === "kvs") {
-        hasList = true;
+        count ??= 0;
         for await (const _ of reader.elements()) {
-          yield etcdItem(...(await readNextObject(reader, context)), context);
+          yield await readNextObject(reader, context);
+          count++;
         }
       } else {
         const { value } = await reader.value();
-        if (["header", "more", "key", "value", "lease"].includes(name)) {
+        if (["header", "more", "count", "key", "value", "lease"].includes(name)) {
           fields[name] = value;
         }
       }
     }
-    if (fields["more"] === true) {
-      context.warn("etcd has more keys than this file: etcdctl was called with a limit");
+    if (count === null && fields["header"] === undefined) {
+      yield [fields, where];
+    } else if (fields["more"] === true || Number(fields["count"]) > (count ?? 0)) {
+      where.lack("etcd has more keys than this file, as after --limit");
     }
-    if (!hasList && fields["header"] === undefined) {
-      yield etcdItem(fields, where, context);
-    }
   }
-}
-
-function etcdItem(
-  { key, value, lease }: ItemFields,
-  where: FileLine,
-  context: ReadContext,
-): ImportItem {
-  if (Number(lease ?? 0) !== 0) {
-    context.warn("some keys have a lease, whose time is not in the file; they will not expire");
-  }
-  if (value === undefined) {
-    context.warn("some keys have no value, and get an empty one; --keys-only omits all values");
-  }
-  return bytesItem(where.base64(key, "key"), value ?? "", where);
 }
 
 function bytesItem(key: Buffer, value: unknown, where: FileLine): ImportItem {

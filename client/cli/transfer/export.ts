@@ -22,6 +22,14 @@ import { inBase64 } from "../formats/large-values.ts";
 /** Number of characters that are collected for one write. */
 const chunkLength = 64 * 1024;
 
+/** The refusals of a backup after which a list may still work. */
+const backupRefusals = ["forbidden", "backup_running", "disk_full", "no_leader"] as const;
+const changedAdvice =
+  "The keys have changed too much for a list of one moment. Add --snapshot, which needs admin, or --live to take each key as it is.";
+
+type Consistency = "snapshot" | "linearizable" | "stale";
+type KeyBatch = readonly (ExportedKey | { readonly line: object })[];
+
 /**
  * Prints keys with their values, one JSON document per line. The first and the last line carry a
  * mark, by which `import` notices a missing end. The marks have no lines of their own, because
@@ -32,21 +40,26 @@ export async function dump(input: Input, connection: Connection): Promise<void> 
   const prefix = input.args[0] ?? "";
   caller.transport.allowsClosed = true;
   if (input.has("snapshot")) {
-    input.refuse(["stale"], "does not go with --snapshot");
+    input.refuse(["stale", "live"], "does not go with --snapshot");
   }
+  const current = input.has("live") ? "linearizable" : "snapshot";
+  const consistency = input.has("stale") ? "stale" : current;
   const staleReader = input.has("stale") ? new StaleReader(caller, prefix) : null;
   const progress = process.stdout.isTTY ? null : startProgress("Exporting", null);
   const file = new ExportFile();
   let count = 0;
   let lost = 0;
   try {
-    for await (const keys of keysOf(input, connection, staleReader)) {
+    if (prefix === "" && !input.has("nativeOnly")) {
+      await refuseNamespaces(connection);
+    }
+    for await (const keys of keysOf(input, connection, consistency, staleReader)) {
       for (const key of keys) {
         if ("line" in key || (key.entry.large === undefined && key.chunks === undefined)) {
           file.add("line" in key ? key.line : fieldsOf(key));
           count++;
         } else {
-          const outcome = await addLarge(file, caller, key, staleReader !== null);
+          const outcome = await addLarge(file, caller, key, consistency);
           count += outcome === "written" ? 1 : 0;
           lost += outcome === "lost" ? 1 : 0;
         }
@@ -79,20 +92,26 @@ export async function dump(input: Input, connection: Connection): Promise<void> 
     } else {
       await file.end(null);
     }
-    // A node gives up the backup of `--snapshot` when it stops, or when it loses another node.
+    // A node gives up a backup when it stops, or when it loses another node.
     const hasGivenUp = error instanceof BackupAborted || hasCode(error, "backup_failed");
     const failure = hasGivenUp ? new Exit(exitCodes.unavailable, error.message) : error;
-    throw advised(failure, `The export is incomplete: it has ${counted(count, "key")}.`);
+    const advice = hasCode(error, "snapshot_expired", "value_gone") ? `\n${changedAdvice}` : "";
+    throw advised(failure, `The export is incomplete: it has ${counted(count, "key")}.${advice}`);
   } finally {
     progress?.end();
   }
 }
 
 /** Adds the lines of a key with a large value. That value may be gone by now. */
-async function addLarge(file: ExportFile, caller: Caller, key: ExportedKey, isStale: boolean) {
+async function addLarge(
+  file: ExportFile,
+  caller: Caller,
+  key: ExportedKey,
+  consistency: Consistency,
+) {
   let isWritten = false;
   try {
-    for await (const line of linesOf(caller, key, isStale)) {
+    for await (const line of linesOf(caller, key, consistency)) {
       file.add(line);
       await file.writeChunk();
       isWritten = true;
@@ -100,7 +119,7 @@ async function addLarge(file: ExportFile, caller: Caller, key: ExportedKey, isSt
     return isWritten ? "written" : "gone";
   } catch (error) {
     // The chunks of a value are on all shards, also on those that are lost.
-    if (!isStale || !(error instanceof FlotillaError)) {
+    if (consistency !== "stale" || !(error instanceof FlotillaError)) {
       throw error;
     }
     note(`the value of ${quoted(key.entry.key)} cannot be read: ${error.message}`);
@@ -111,16 +130,28 @@ async function addLarge(file: ExportFile, caller: Caller, key: ExportedKey, isSt
 async function* keysOf(
   input: Input,
   { client, caller }: Connection,
+  consistency: Consistency,
   staleReader: StaleReader | null,
-): AsyncGenerator<readonly (ExportedKey | { readonly line: object })[]> {
+): AsyncGenerator<KeyBatch> {
   const prefix = input.args[0] ?? "";
-  if (input.has("snapshot")) {
-    // Unlike a list of one moment, a backup lasts as long as it is read.
+  // Unlike a list of one moment, a backup lasts as long as it is read. But it reads all keys.
+  if (input.has("snapshot") || (consistency === "snapshot" && prefix === "")) {
     const { keysOfBackup } = await import("../formats/backup-entries.ts");
-    return yield* keysOfBackup(client.backup(), Buffer.from(prefix));
+    let mayList = !input.has("snapshot");
+    try {
+      for await (const keys of keysOfBackup(client.backup(), Buffer.from(prefix))) {
+        mayList = false;
+        yield keys;
+      }
+      return;
+    } catch (error) {
+      if (!mayList || !hasCode(error, ...backupRefusals)) {
+        throw error;
+      }
+    }
   }
   const size = new PageSize(caller.closing);
-  const query = { prefix, consistency: "linearizable" };
+  const query = { prefix, consistency };
   const read: PageReader = (cursor, options) => readPage(caller, size, query, cursor, options);
   for await (const page of staleReader?.pages() ?? pagesOf(read)) {
     const items = wire.listOf(page["items"]);
@@ -147,16 +178,25 @@ async function readPage(
   });
 }
 
-/** Says what no export has. The export is whole even if the cluster names no namespaces. */
+/** Throws if a namespace has keys, or may have some. */
+async function refuseNamespaces({ caller, client }: Connection): Promise<void> {
+  let names = (await askCluster(caller)).shards.flatMap(({ namespace }) => namespace ?? []);
+  // Only an administrator learns that a namespace is empty.
+  const all = names.length === 0 ? [] : await client.namespaces.list().catch(() => []);
+  names = names.filter((name) => all.find((it) => it.name === name)?.keyCount !== 0);
+  if (names.length > 0) {
+    throw new Error(
+      `an export lacks the keys of namespaces: ${names.join(", ")}. Use \`flotilla backup\`, or add --native-only`,
+    );
+  }
+}
+
+/** Says what no export has. */
 async function noteOmissions(caller: Caller): Promise<void> {
   const cluster = await askCluster(caller).catch(() => null);
-  const names = cluster?.shards.flatMap(({ namespace }) => namespace ?? []) ?? [];
   note("An export has no users, roles or namespaces. `flotilla backup` saves them, too.");
   if (cluster?.switchover !== undefined) {
     note("This cluster is closed. The export lacks the writes of the cluster that takes over.");
-  }
-  if (names.length > 0) {
-    note(`This export lacks the keys of namespaces: ${names.join(", ")}.`);
   }
 }
 
@@ -213,20 +253,22 @@ class ExportFile {
 }
 
 /**
- * Yields the lines of a key. A large value follows in parts, as it is when its download begins.
- * These lines have no `value`, so an `import` that does not know them refuses them.
+ * Yields the lines of a key. A large value follows in parts. These lines have no `value`, so an
+ * `import` that does not know them refuses them.
  */
 async function* linesOf(
   caller: Caller,
   key: ExportedKey,
-  isStale: boolean,
+  listed: Consistency,
 ): AsyncGenerator<object> {
   const { entry, chunks } = key;
   if (entry.large === undefined || chunks !== undefined) {
     return yield* withParts(key, chunks ?? null);
   }
-  const consistency = isStale ? "stale" : "linearizable";
-  const value = await download(caller, entry.keyBytes, { consistency });
+  const consistency = listed === "stale" ? "stale" : "linearizable";
+  // The download of an entry fails if the key has changed, and that of a key takes the new value.
+  const what = listed === "snapshot" ? entry : entry.keyBytes;
+  const value = await download(caller, what, { consistency });
   if (value === null) {
     return;
   }

@@ -67,7 +67,10 @@ function checkOptions(input: Input): void {
   if (input.args[0] !== undefined) {
     throw new UsageError("give either a file or --from-etcd");
   }
-  input.refuse(["format", "skip", "partial"], "is for files, not for --from-etcd");
+  input.refuse(
+    ["format", "skip", "partial", "dropLeases", "dropFields"],
+    "is for files, not for --from-etcd",
+  );
   if (input.text("namespace") !== undefined) {
     input.refuse(["prefix", "onConflict"], "is for native keys, not for --namespace");
   }
@@ -102,7 +105,8 @@ class Import {
         this.warnings.add(`warning: ${name}: ${text}`);
       }
     };
-    this.#context = { name, mayBePartial: input.has("partial"), warn };
+    const drops = { dropsLeases: input.has("dropLeases"), dropsFields: input.has("dropFields") };
+    this.#context = { name, mayBePartial: input.has("partial"), ...drops, warn };
     this.#target = new ImportTarget(
       connection,
       input.duration("timeout") ?? defaultTimeoutMs,
