@@ -106,6 +106,35 @@ describe("the dashboard's view of keys", needsBrowser, () => {
       await link(page, "readme").waitFor();
     });
 
+    await context.test("a dead letter keeps its attempts and its error", async () => {
+      const job = { attempts: 3, last_error: "no such address: ü & #" };
+      const state = `job_state=${encodeURIComponent(JSON.stringify(job))}`;
+      await send("PUT", `${pathOf("dead/1")}&${state}`, "to ada");
+      const saved = async () => {
+        const [item] = JSON.parse(await send("GET", "/v1/kv?prefix=dead/")).items;
+        return [item.value, item.job_state];
+      };
+      const save = async (text: string) => {
+        await press(page, "Edit");
+        await page.getByLabel("Value").fill(text);
+        await press(page, "Save");
+      };
+      await visit("key=dead/1");
+      await save("to ann");
+      await see(page, "version 2");
+      assert.deepEqual(await saved(), ["to ann", job]);
+
+      // A list needs all shards, so it can fail although the key's own shard works.
+      await page.route(/limit=1&/, (route) => route.fulfill({ status: 200, body: "" }));
+      await save("to bob");
+      await see(page, "Save again");
+      assert.deepEqual(await saved(), ["to ann", job]);
+      await press(page, "Save");
+      await see(page, "version 3");
+      await page.unroute(/limit=1&/);
+      await send("DELETE", pathOf("dead/1"));
+    });
+
     await context.test("an edit changes only what was typed", async () => {
       await visit("key=app/config/limits");
       await press(page, "Edit");

@@ -44,5 +44,28 @@ test(
     assert.equal(await page.getByRole("link", { name: "Slow requests" }).count(), 0);
     await page.getByRole("button", { name: "Sign out" }).click();
     await page.getByLabel("Token").waitFor();
+
+    await context.test("typed text outlasts the end of a token", async () => {
+      await cluster.addUser("ann", { "app/": "read,write,watch" });
+      await signIn(cluster.tokenOf("ann"));
+      await page.getByRole("button", { name: "Edit" }).click();
+      await page.getByLabel("Value").fill("typed for an hour");
+      await cluster.manage("DELETE", "/v1/users/ann");
+      await page.getByText("Your token has ended").waitFor();
+      await signIn("wrong");
+      await page.getByText("the token is unknown").waitFor();
+      assert.doesNotMatch(await page.locator("body").innerText(), /greeting|ann\b/);
+      await signIn(cluster.tokenOf("app"));
+      assert.equal(await page.getByLabel("Value").inputValue(), "typed for an hour");
+      await page.getByRole("button", { name: "Save" }).click();
+      await page.getByText("Saved.").waitFor();
+      await page.getByRole("button", { name: "Sign out" }).click();
+    });
+
+    await context.test("the first administrator, who is no user, can sign out", async () => {
+      await signIn(cluster.tokenOf("administrator"));
+      await page.getByRole("button", { name: "Sign out" }).click();
+      await page.getByLabel("Token").waitFor();
+    });
   },
 );

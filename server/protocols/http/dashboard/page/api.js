@@ -223,18 +223,16 @@ export function identity() {
 }
 
 /**
- * Replaces the token, or removes it. Reloads the page to discard everything that was read with the
- * old token.
+ * Replaces the token, or removes it.
  *
  * @param {string | null} token
  */
-export function useToken(token) {
+export function storeToken(token) {
   if (token === null) {
     sessionStorage.removeItem(tokenItem);
   } else {
     sessionStorage.setItem(tokenItem, token);
   }
-  location.reload();
 }
 
 /**

@@ -1,5 +1,5 @@
 import { html, nothing, render } from "lit-html";
-import { useToken } from "./api.js";
+import { useToken } from "./state.js";
 
 /**
  * Asks a question and resolves to whether the user agrees. Escape means no, and so does Enter,

@@ -1,11 +1,12 @@
 import { html, nothing, render } from "lit-html";
-import { identity, may, useToken } from "./api.js";
+import { identity, may, storeToken } from "./api.js";
 import { signIn } from "./dialogs.js";
 import { follow, state } from "./state.js";
 import { formatTime, plural } from "./format.js";
 import { verdictOf } from "./verdict.js";
 import { overview } from "./overview.js";
-import { keysView } from "./keys/keys.js";
+import { hasUnsavedInput } from "./keys/draft.js";
+import { keysView, leaveKeys } from "./keys/keys.js";
 import { locksView } from "./locks.js";
 import { accessView } from "./access.js";
 import { backupsView } from "./backups/list.js";
@@ -54,6 +55,9 @@ function page() {
   const current = currentView();
   const { access, cluster, failure, refusal } = state;
   const verdict = verdictOf(state);
+  if (cluster === null) {
+    leaveKeys();
+  }
   document.title = `${["warn", "bad"].includes(verdict.level) ? "! " : ""}Flotilla ${cluster?.node_id ?? ""}`;
   return html`
     <a class="skip" href="#main" @click=${skip}>Skip to the content</a>
@@ -91,15 +95,19 @@ function page() {
           : html`Seen from node <strong>${cluster.node_id}</strong> of cluster
               ${cluster.cluster_id.slice(0, 8)}, ${plural(cluster.nodes.length, "node")}`
       }
-      ${access?.user ? signedIn(access.user) : nothing}
+      ${access?.user ? html`as <strong>${access.user}</strong>` : nothing}
+      ${access !== null && identity() !== null ? signOut() : nothing}
     </footer>
   `;
 }
 
-/** @param {string} user */
-function signedIn(user) {
-  return html`as <strong>${user}</strong>
-    <button class="quiet" @click=${() => useToken(null)}>Sign out</button>`;
+/** The reload discards unsaved input too, after the browser has asked. */
+function signOut() {
+  const leave = () => {
+    storeToken(null);
+    location.reload();
+  };
+  return html`<button class="quiet" @click=${leave}>Sign out</button>`;
 }
 
 /** @param {string | null} failure */
@@ -138,5 +146,5 @@ function lostNode(failure) {
 
 root.replaceChildren();
 addEventListener("hashchange", redraw);
-follow(redraw, currentView);
+follow(redraw, currentView, hasUnsavedInput);
 redraw();

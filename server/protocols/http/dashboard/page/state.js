@@ -1,4 +1,4 @@
-import { ApiError, getJson, identity, may, openStream, useToken } from "./api.js";
+import { ApiError, getJson, identity, may, openStream, storeToken } from "./api.js";
 import { ratesBetween, totalBetween } from "./rates.js";
 import { sharesOf } from "./shares.js";
 import { conditionOf, isUp } from "./verdict.js";
@@ -98,6 +98,8 @@ export const state = {
 
 /** Returns the name of the present view, which is empty for the view of the cluster. */
 let viewName = () => "";
+/** Returns whether the user has entered a value that is not saved yet. */
+let hasUnsaved = () => false;
 
 const isOperator = () => may(state.access, "metrics");
 const isHurried = () => performance.now() - changedAt < hurryMs;
@@ -155,9 +157,11 @@ function readSoon(...names) {
  *
  * @param {() => void} onChange called after each change of `state`, and every second
  * @param {() => string} view returns the name of the present view
+ * @param {() => boolean} unsaved returns whether a reload would lose input
  */
-export function follow(onChange, view) {
+export function follow(onChange, view, unsaved) {
   viewName = view;
+  hasUnsaved = unsaved;
   /** @param {ReturnType<typeof reading>} each */
   const run = async (each) => {
     each.isRunning = true;
@@ -205,13 +209,30 @@ function fail(error, isOfCluster) {
     if (state.access !== null) {
       useToken(null);
     }
-    state.refusal = identity() === null ? "" : error.message;
+    const kept = hasUnsaved() ? "Your token has ended. Your unsaved input stays in this tab." : "";
+    state.refusal = identity() === null ? kept : error.message;
   } else if (isOfCluster) {
     state.failure = error instanceof ApiError ? error.message : "";
   } else if (status === 403) {
     readSoon("access");
   } else if (status === null) {
     readSoon("cluster");
+  }
+}
+
+/**
+ * Replaces the token, or removes it. Reloads the page to discard everything that was read with the
+ * old token, unless that would lose input.
+ *
+ * @param {string | null} token
+ */
+export function useToken(token) {
+  storeToken(token);
+  if (hasUnsaved()) {
+    Object.assign(state, { access: null, cluster: null, refusal: null });
+    readSoon("cluster");
+  } else {
+    location.reload();
   }
 }
 

@@ -3,7 +3,7 @@ import { ApiError, onlyOnce, request } from "../api.js";
 import { sentenceView } from "../widgets.js";
 import { arrayOf, bytesOf, decode, nameView } from "./names.js";
 import { mayUse } from "./place.js";
-import { pathOf, readValue, reasonOf } from "./store.js";
+import { pathOf, readJobState, readValue, reasonOf } from "./store.js";
 import { uploadFile } from "./transfers.js";
 import { formsOf, indentedJson, isJson, textBytesMax, valueView } from "./value-view.js";
 
@@ -16,11 +16,12 @@ import { formsOf, indentedJson, isJson, textBytesMax, valueView } from "./value-
  * The input that is not saved yet. A new key has an empty `key`, and is named by `stem` and
  * `name`. `base` is the only value that saving may replace: one that the user has seen. A `file`
  * is stored instead of the text. `unconfirmedTtl` is set once an attempt has had no clear answer.
+ * `mayLoseAttempts` is set once the user knows that the attempts of a job could not be read.
  *
  * @typedef {{ key: Bytes, stem: Bytes, name: string, text: string, ttl: string,
  *   base: Stored | null, type: string, lineEnd: string, firstText: string, isFileOnly: boolean,
  *   isConflict: boolean, isSaving: boolean, complaint: string, file: File | null,
- *   unconfirmedTtl: string | null }} Draft
+ *   unconfirmedTtl: string | null, mayLoseAttempts: boolean }} Draft
  * @typedef {{ redraw: () => void, onEnd: (saved: Bytes | null, message: string) => void,
  *   onFailure: (key: Bytes, complaint: string) => void }} Host
  */
@@ -33,10 +34,15 @@ import { formsOf, indentedJson, isJson, textBytesMax, valueView } from "./value-
 export const drafts = new Map();
 
 addEventListener("beforeunload", (event) => {
-  if ([...drafts.values()].some(hasInput)) {
+  if (hasUnsavedInput()) {
     event.preventDefault();
   }
 });
+
+/** Returns whether any draft has a value that the user has entered. */
+export function hasUnsavedInput() {
+  return [...drafts.values()].some(hasInput);
+}
 
 /** @param {Draft} draft */
 function hasInput({ text, firstText, file }) {
@@ -85,6 +91,7 @@ export function beginDraft(key, base, { isFileOnly = false, prefix = "" }) {
     complaint: "",
     file: null,
     unconfirmedTtl: null,
+    mayLoseAttempts: false,
   });
 }
 
@@ -291,10 +298,14 @@ async function save(draft, host) {
     ...(base === null ? { "if-none-match": "*" } : { "if-match": `"${base.revision}"` }),
   };
   const kept = base === null ? "" : "ttl=keep";
-  const path = pathOf(key, ttl === "" ? kept : `ttl=${encodeURIComponent(ttl)}`);
   const body = text.replaceAll("\n", draft.lineEnd);
   Object.assign(draft, { isSaving: true, complaint: "" });
   host.redraw();
+  const attempts = await attemptsOf(draft, host);
+  if (attempts === null) {
+    return;
+  }
+  const path = pathOf(key, (ttl === "" ? kept : `ttl=${encodeURIComponent(ttl)}`) + attempts);
   try {
     await (file === null
       ? request(path, { method: "PUT", headers, body })
@@ -312,6 +323,34 @@ async function save(draft, host) {
   }
   draft.isSaving = false;
   host.redraw();
+}
+
+/**
+ * Returns the parameter that keeps the attempts and the error of a failed job, which a put would
+ * reset. If they cannot be read, ends the attempt to save once, and returns null.
+ *
+ * @param {Draft} draft
+ * @param {Host} host
+ */
+async function attemptsOf(draft, host) {
+  try {
+    const job = draft.base === null ? undefined : await readJobState(draft.key);
+    // The node itself keeps the state of a delayed job.
+    const isReset = job !== undefined && job.delay_ms === undefined;
+    return isReset ? `&job_state=${encodeURIComponent(JSON.stringify(job))}` : "";
+  } catch (error) {
+    if (draft.mayLoseAttempts) {
+      return "";
+    }
+    draft.mayLoseAttempts = !(error instanceof ApiError && error.status === 401);
+    draft.complaint = draft.mayLoseAttempts
+      ? `Not saved: if this key is a failed job, it would lose its attempts and its error. ${reasonOf(error)} Save again to accept that.`
+      : `Not saved. ${reasonOf(error)}`;
+    draft.isSaving = false;
+    host.redraw();
+    host.onFailure(draft.key, draft.complaint);
+    return null;
+  }
 }
 
 /**

@@ -21,11 +21,16 @@ const fields = ".browser select, .browser:not(.has-key) [type=search]";
 addEventListener("hashchange", () => {
   stopTyping();
   if (!/^#\/?keys\b/.test(location.hash)) {
-    drawn = null;
-    closeKey();
-    forgetList();
+    leaveKeys();
   }
 });
+
+/** Forgets what this view has read. Drafts with input stay. */
+export function leaveKeys() {
+  drawn = null;
+  closeKey();
+  forgetList();
+}
 
 /**
  * Shows the folder and the key that the address names.

@@ -7,7 +7,7 @@ import { percent } from "./place.js";
  * @import { Bytes } from "./names.js"
  *
  * @typedef {KeyName & { revision: string, version: string, value?: string, encoding?: string,
- *   expires_in_ms?: number | null }} Item
+ *   expires_in_ms?: number | null, job_state?: { delay_ms?: number } }} Item
  * @typedef {{ items: Item[], prefixes: KeyName[], next_cursor?: string }} Page
  * @typedef {{ kind: "folder" | "key" | "prefix", key: Bytes, expiresAt: number | null }} Entry
  */
@@ -72,6 +72,17 @@ export async function readValue(namespace, key) {
     }
     throw error;
   }
+}
+
+/**
+ * Reads the attempts, the error and the delay of a native key, which only lists have.
+ *
+ * @param {Bytes} key
+ */
+export async function readJobState(key) {
+  /** @type {Page} */
+  const { items } = await getJson(`/v1/kv?keys_only=1&limit=1&prefix=${percent(key)}`);
+  return items.find((item) => keyOf(item) === key)?.job_state;
 }
 
 /**
