@@ -321,6 +321,17 @@ test("a directory that cannot be created is refused", async (context) => {
   await assert.rejects(writeBackup(target, sampleStream(1)), /link\/a\/b cannot be created/);
 });
 
+test("the deletion of a moved backup removes only its link", async (context) => {
+  const folder = await temporaryDirectory(context);
+  const moved = await openTarget(join(folder, "moved"));
+  await writeBackup(moved, sampleStream(1));
+  const link = join(folder, "20260303T040000Z-5bac58ad5c76-1");
+  await symlink(moved.name, link);
+  await deleteBackup(await openTarget(link));
+  assert.deepEqual(await readdir(folder), ["moved"]);
+  await verifyBackup(moved, {});
+});
+
 test("a link in place of a chain is a folder, and fails if it leads nowhere", async (context) => {
   const folder = await temporaryDirectory(context);
   const chain = "changes-5bac58ad5c76-1";

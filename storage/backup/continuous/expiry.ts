@@ -164,6 +164,10 @@ async function isIntact({ target, manifest }: BaseBackup, work: ExpiryHooks): Pr
 
 /** Deletes the segments below a number, oldest first. Skips those that the target refuses. */
 async function deleteSegments(chain: Chain, below: number, work: ExpiryRun): Promise<void> {
+  // The files behind a link are outside the target.
+  if (await chain.target.isLink?.()) {
+    return below === Infinity ? chain.target.prune() : undefined;
+  }
   let refusalsInRow = 0;
   const recordRefusal = (error: unknown): void => {
     const refusal = refusedFileOrThrow(error);

@@ -137,12 +137,16 @@ export async function listBackups(
  * Deletes a complete or an incomplete backup, and leaves all other files. The manifest goes first,
  * so an interrupted deletion leaves an incomplete backup. Refuses a foreign or a newer manifest,
  * and one that cannot be read, unless `isOwn` says that the folder certainly belongs to the caller.
+ * Of a link, it deletes only the link.
  */
 export async function deleteBackup(
   target: Target,
   signal?: AbortSignal,
   { isOwn = false } = {},
 ): Promise<void> {
+  if (await target.isLink?.()) {
+    return target.prune();
+  }
   await readManifest(target, signal).catch((error: unknown) => {
     if (
       !hasCode(error, "missing") &&

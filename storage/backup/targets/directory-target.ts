@@ -60,8 +60,7 @@ export class DirectoryTarget implements Target {
         folders: entries.filter(isFolder).map(({ name }) => name),
       };
     } catch (error) {
-      const mayBeLink = codeOf(error) === "ENOENT" && ownFolder.test(basename(this.name));
-      if (mayBeLink && (await lstat(this.name).catch(() => null))?.isSymbolicLink()) {
+      if (codeOf(error) === "ENOENT" && (await this.isLink())) {
         throw new BackupError("target", `${this.name} is a link that leads nowhere`, error);
       }
       return codeOf(error) === "ENOENT" ? null : fail(this.name, "read")(error);
@@ -156,7 +155,15 @@ export class DirectoryTarget implements Target {
     }
   }
 
+  async isLink(): Promise<boolean> {
+    const found = ownFolder.test(basename(this.name)) && (await lstat(this.name).catch(() => null));
+    return Boolean(found && found.isSymbolicLink());
+  }
+
   async prune(): Promise<void> {
+    if (await this.isLink()) {
+      return unlink(this.name).catch(fail(this.name, "deleted"));
+    }
     // The directory stays if it has other files, or is a mount point.
     await rmdir(this.name).catch(() => {});
   }

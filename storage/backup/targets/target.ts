@@ -44,7 +44,9 @@ export interface Target {
   replace(file: string, content: Uint8Array, signal?: AbortSignal): Promise<void>;
   /** Deletes a file durably, if it exists. */
   remove(file: string, signal?: AbortSignal): Promise<void>;
-  /** Deletes the target itself if it is empty. */
+  /** Whether this is a symbolic link in place of a chain, a segment or a scheduled backup. */
+  isLink?(): Promise<boolean>;
+  /** Deletes the target itself if it is empty, or such a link. */
   prune(): Promise<void>;
 }
 
