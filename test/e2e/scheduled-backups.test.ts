@@ -1,10 +1,10 @@
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
 import { randomBytes } from "node:crypto";
-import { mkdir, readdir, rm, writeFile } from "node:fs/promises";
+import { mkdir, readdir, rename, rm, writeFile } from "node:fs/promises";
 import { basename, join } from "node:path";
 import { test } from "node:test";
-import { Flotilla } from "../../client/index.ts";
+import { type BackupStatus, Flotilla } from "../../client/index.ts";
 import { listBackups } from "../../storage/backup/files/catalog.ts";
 import { readKeyFile } from "../../storage/backup/files/encryption.ts";
 import { openTarget } from "../../storage/backup/targets/open-target.ts";
@@ -108,6 +108,31 @@ test("a manual backup does not hide the age of the last verified one", async (co
     const metrics = await (await fetch(`${urls[0]}/metrics`)).text();
     return metrics.match(/^flotilla_backup_age_seconds\{kind=/gm)?.length === 2 ? true : null;
   });
+});
+
+test("a node writes nothing below a lost mount, and goes on without a gap", async (context) => {
+  const folder = await temporaryDirectory(context);
+  const [target, away] = [join(folder, "backups"), join(folder, "away")];
+  const flags = [`--backup-target=${target}`, "--backup-interval=1s"];
+  flags.push("--backup-continuous", "--backup-segment-interval=300ms");
+  const { cluster, urls } = await startCluster(context, { nodes: 1, shards: 1, flags });
+  await using client = new Flotilla({ endpoints: urls, timeout: limits.settleMs });
+  const until = (what: string, holds: (status: BackupStatus) => unknown) =>
+    eventually(what, limits.settleMs, async () => holds(await client.backupStatus()) || null);
+  await until("a point", (it) => it.lastVerified && it.continuous?.pointAt);
+  await cluster.stop("n1");
+  await rename(target, away);
+  await mkdir(target);
+  await cluster.restart("n1");
+  await client.put("a", "1");
+  await until("a failed backup", (it) => it.lastFailure?.reason.includes("mount it"));
+  await until("a failed segment", (it) => it.continuous?.waiting?.includes("mount it"));
+  assert.deepEqual(await readdir(target), []);
+  await rename(away, target);
+  const since = new Date();
+  await until("a newer point", (it) => Number(it.continuous?.pointAt) > Number(since));
+  assert.equal((await readdir(target)).filter((name) => name.startsWith("changes-")).length, 1);
+  await cluster.stopAll();
 });
 
 test("a node with an unusable key for backups does not start", async (context) => {

@@ -36,16 +36,25 @@ const spare = { share: 1 / 16, bytesMax: 64 * 1024 * 1024 };
  */
 const ownFolder = /^(changes-[\w-]+-\d+|\d{9}|\d{8}T\d{6}Z-.+-\d+)$/;
 
+/** The directory in which a cluster keeps its backups. */
+export interface TargetRoot {
+  readonly path: string;
+  /** Whether the cluster has stored a backup there. An empty directory is then a lost mount. */
+  isInUse: boolean;
+}
+
 /** A directory as a target. Only the owner may read the files and directories that it creates. */
 export class DirectoryTarget implements Target {
   readonly name: string;
+  readonly #root: TargetRoot | null;
 
-  constructor(path: string) {
+  constructor(path: string, root: TargetRoot | null = null) {
     this.name = path;
+    this.#root = root;
   }
 
   below(folder: string): Target {
-    return new DirectoryTarget(pathOf(this, folder));
+    return new DirectoryTarget(pathOf(this, folder), this.#root);
   }
 
   above(): Target {
@@ -53,6 +62,7 @@ export class DirectoryTarget implements Target {
   }
 
   async list(): Promise<TargetListing | null> {
+    await this.#requireMount();
     try {
       const entries = await readdir(this.name, { withFileTypes: true });
       return {
@@ -71,7 +81,9 @@ export class DirectoryTarget implements Target {
     const path = pathOf(this, file);
     const failed = fail(path, "read");
     // Without O_NONBLOCK, opening a named pipe would wait for a writer.
-    const handle = await open(path, constants.O_RDONLY | constants.O_NONBLOCK).catch(failed);
+    const handle = await open(path, constants.O_RDONLY | constants.O_NONBLOCK).catch(
+      (error: unknown) => this.#requireMount().then(() => failed(error)),
+    );
     try {
       if (!(await handle.stat().catch(failed)).isFile()) {
         throw damaged(path, "it is not a regular file");
@@ -99,6 +111,7 @@ export class DirectoryTarget implements Target {
   }
 
   async write(file: string, chunks: AsyncIterable<Uint8Array>): Promise<void> {
+    await this.#requireMount();
     await createDirectory(this.name).catch(fail(this.name, "created"));
     await writeNew(pathOf(this, file), withSpaceCheck(pathOf(this, file), chunks));
     await syncDirectory(this.name).catch(fail(this.name, "written"));
@@ -166,6 +179,24 @@ export class DirectoryTarget implements Target {
     }
     // The directory stays if it has other files, or is a mount point.
     await rmdir(this.name).catch(() => {});
+  }
+
+  /** Throws if files would seem lost, or be written to the disk below a mount point. */
+  async #requireMount(): Promise<void> {
+    if (this.#root?.isInUse === true && (await isEmpty(this.#root.path))) {
+      throw new BackupError(
+        "target",
+        `${this.#root.path} has had backups, but is missing or empty: mount it. If you have emptied it on purpose, create any file in it`,
+      );
+    }
+  }
+}
+
+async function isEmpty(path: string): Promise<boolean> {
+  try {
+    return (await readdir(path)).length === 0;
+  } catch (error) {
+    return codeOf(error) === "ENOENT";
   }
 }
 

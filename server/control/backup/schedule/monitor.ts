@@ -212,6 +212,7 @@ export class BackupMonitor implements BackupHistory {
     const { log, onEvent } = this.#options;
     const before = this.#announced ?? ledger;
     this.#announced = ledger;
+    this.#options.store?.onStored?.(ledger.scheduled?.target ?? "");
     for (const kind of ["scheduled", "manual"] as const) {
       const backup = ledger[kind];
       if (backup !== null && backup.atMs !== before[kind]?.atMs) {

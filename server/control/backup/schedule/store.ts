@@ -23,6 +23,8 @@ export interface BackupStore {
   inventory(): Promise<Inventory & { readonly target: string }>;
   /** Deletes the files of a backup. Does nothing if there are none. */
   delete(name: string, work: Work): Promise<void>;
+  /** Receives the target of the cluster's last scheduled backup. */
+  onStored?(target: string): void;
 }
 
 /** Says that the files of a backup have all but some lost keys. They do not count as a backup. */

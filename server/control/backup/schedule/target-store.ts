@@ -1,5 +1,5 @@
 import { allKeysOf } from "../../../../storage/backup/records/counts.ts";
-import { resolve } from "node:path";
+import { dirname, resolve } from "node:path";
 import { deleteBackup, listBackups } from "../../../../storage/backup/files/catalog.ts";
 import { listChains } from "../../../../storage/backup/archive/chains.ts";
 import { scanArchive } from "../../../../storage/backup/archive/archive.ts";
@@ -7,6 +7,7 @@ import { expireSegments } from "../../../../storage/backup/continuous/expiry.ts"
 import { type BackupKey, readKeyFile } from "../../../../storage/backup/files/encryption.ts";
 import { type Inventory, takeInventory } from "../../../../storage/backup/archive/inventory.ts";
 import { storedBytesOf } from "../../../../storage/backup/files/manifest.ts";
+import { DirectoryTarget } from "../../../../storage/backup/targets/directory-target.ts";
 import { openTarget, parseTarget } from "../../../../storage/backup/targets/open-target.ts";
 import { acceptingLoss } from "../../../../storage/backup/partial.ts";
 import { readBackup } from "../../../../storage/backup/read.ts";
@@ -30,8 +31,14 @@ const inventoryMs = { wait: 8000, work: 120_000, reuse: 2000, keep: 5 * 60_000 }
  */
 export async function openStore(text: string, keyFile: string | null): Promise<TargetStore> {
   const key = keyFile === null ? null : await readKeyFile(keyFile);
-  const parent = await openTarget(parseTarget(text) === null ? resolve(text) : text);
-  return storeIn(parent, key);
+  if (parseTarget(text) !== null) {
+    return storeIn(await openTarget(text), key);
+  }
+  const root = { path: resolve(text), isInUse: false };
+  return {
+    ...storeIn(new DirectoryTarget(root.path, root), key),
+    onStored: (target) => void (root.isInUse = dirname(target) === root.path),
+  };
 }
 
 /** Returns the store for a target. */
