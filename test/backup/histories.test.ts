@@ -1,20 +1,29 @@
 // Restores from a target with wrong clocks, copies, other clusters and damage.
 import assert from "node:assert/strict";
+import { mkdir, readdir, symlink, writeFile } from "node:fs/promises";
+import { basename, dirname, join } from "node:path";
 import { describe, mock, test, type TestContext } from "node:test";
 import { awaitPoint } from "../../client/cli/restore/point.ts";
 import { StandbySource } from "../../client/cli/standby/source.ts";
 import { Switchover } from "../../client/cli/standby/switchover.ts";
 import { findAncestry } from "../../server/control/backup/continuous/ancestry.ts";
 import { chooseHistory, scanArchive } from "../../storage/backup/archive/archive.ts";
-import { chainIn, segmentTarget } from "../../storage/backup/archive/chains.ts";
+import {
+  chainIn,
+  chainName,
+  listChains,
+  segmentTarget,
+} from "../../storage/backup/archive/chains.ts";
 import { expireSegments } from "../../storage/backup/continuous/expiry.ts";
 import { type ChainPosition, nextStep } from "../../storage/backup/continuous/next-step.ts";
 import { BackupError } from "../../storage/backup/targets/backup-error.ts";
+import { openTarget } from "../../storage/backup/targets/open-target.ts";
 import { type ClockSpan, spansAfter } from "../../storage/backup/files/lineage.ts";
 import { takeInventory } from "../../storage/backup/archive/inventory.ts";
 import { intervalMs, type ModelCluster } from "../sim/archive/model-cluster.ts";
 import { Site } from "../sim/archive/site.ts";
 import { MemoryTarget } from "../sim/node/memory-target.ts";
+import { temporaryDirectory } from "../support/temporary.ts";
 
 const hourMs = 3_600_000;
 const chain = "changes-1ccccccccccc-1";
@@ -580,6 +589,27 @@ describe("Empty folders of expired segments", () => {
     assert.equal(await last.list(), null, "an interrupted deletion is completed");
     assert.ok(counted.requests < 120, `${counted.requests} requests`);
   });
+});
+
+test("retention leaves the segments behind a link, and removes the link of an expired chain", async (context) => {
+  const site = new Site();
+  const cluster = site.found().start();
+  await site.run(3 * intervalMs);
+  const folder = await temporaryDirectory(context);
+  const [moved, target] = [join(folder, "moved"), await openTarget(join(folder, "target"))];
+  for (const path of site.target.paths()) {
+    const [name = "", ...rest] = path.split("/");
+    const file = join(name.startsWith("changes-") ? moved : join(target.name, name), ...rest);
+    await mkdir(dirname(file), { recursive: true });
+    await writeFile(file, site.target.below(dirname(path)).read(basename(path)));
+  }
+  await symlink(moved, join(target.name, chainName(cluster.disk.id, 1)));
+  const before = await readdir(moved, { recursive: true });
+  const terms = { clusterId: cluster.disk.id, branch: 1, keepMs: -1, intervalMs };
+  const work = { signal: new AbortController().signal, onProgress() {} };
+  await expireSegments(await scanArchive(target), terms, work);
+  assert.deepEqual(await readdir(moved, { recursive: true }), before);
+  assert.deepEqual(await listChains(target), []);
 });
 
 test("a target that cannot replace the sign of life gets segments instead", async () => {

@@ -28,7 +28,7 @@ test("a cluster takes backups through an outage of its target and the loss of a 
   // No folder can be created in a file.
   await writeFile(target, "");
   const flags = [`--backup-target=${target}`, `--backup-key-file=${keyFile}`];
-  flags.push("--backup-interval=2s", "--backup-keep=2");
+  flags.push("--backup-interval=2s", "--backup-keep=2", "--await-restore=false");
   const { cluster, urls } = await startCluster(context, { shards: 2, flags });
   await using client = new Flotilla({ endpoints: urls });
   await client.put("greeting", "hello");
@@ -133,6 +133,23 @@ test("a node writes nothing below a lost mount, and goes on without a gap", asyn
   await until("a newer point", (it) => Number(it.continuous?.pointAt) > Number(since));
   assert.equal((await readdir(target)).filter((name) => name.startsWith("changes-")).length, 1);
   await cluster.stopAll();
+});
+
+test("only the founding of a cluster needs its target", async (context) => {
+  const folder = await temporaryDirectory(context);
+  const target = join(folder, "backups");
+  const flags = [`--backup-target=${target}`];
+  const { cluster, urls } = await startCluster(context, { nodes: 1, shards: 1, flags });
+  await cluster.stop("n1");
+  await rm(target, { recursive: true, force: true });
+  await writeFile(target, "");
+  await cluster.restart("n1");
+  await using client = new Flotilla({ endpoints: urls, timeout: limits.settleMs });
+  await client.put("a", "1");
+  const own = [`--data=${folder}/data`, "--http-port=0", "--peer-port=0"];
+  const { status, stdout } = run("server/main.ts", ...own, ...flags);
+  assert.equal(status, 1);
+  assert.match(stdout, /no cluster is founded.*--await-restore/);
 });
 
 test("a node with an unusable key for backups does not start", async (context) => {

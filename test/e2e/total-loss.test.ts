@@ -6,7 +6,7 @@ import { test } from "node:test";
 import { chromium } from "playwright-core";
 import { Flotilla } from "../../client/index.ts";
 import { whyNoProgram } from "../ops/support/debian-program.ts";
-import { startCluster } from "../support/cluster.ts";
+import { startCluster, startProcesses } from "../support/cluster.ts";
 import { flotillaWith } from "../support/command.ts";
 import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
@@ -40,7 +40,19 @@ test("all machines are lost, and new nodes have written to the same target", asy
   await lost.cluster.kill("n1");
   const saved = await readdir(target);
 
-  const { urls } = await start();
+  await context.test("new nodes stay closed, unless they are told to open", async () => {
+    const { cluster, urls: closed } = await startProcesses(context, { nodes: 2, shards: 1, env });
+    for (const url of closed) {
+      const answer = await eventually("a founded cluster", limits.settleMs, async () => {
+        const text = await fetch(`${url}/v1/kv/a`).then((it) => it.text(), String);
+        return /"(restoring|not_found)"/.test(text) ? text : null;
+      });
+      assert.match(answer, /keys in its backup target/);
+    }
+    await cluster.stopAll();
+  });
+
+  const { urls } = await start("--await-restore=false");
   await using client = new Flotilla({ endpoints: urls, timeout: limits.settleMs });
   const empty = await backupWith(client, 0);
   const flotilla = flotillaWith(folder, { ...env, FLOTILLA_ENDPOINTS: urls.join() });

@@ -230,7 +230,7 @@ export function restoreIncomplete(mark: RestoreMark | null = null): ServiceError
   }
   if (awaitsRestore(mark)) {
     const detail =
-      "this cluster was founded with --await-restore, and serves no keys until `flotilla restore` has filled it";
+      "this cluster was founded with --await-restore, or with keys in its backup target, and serves none until `flotilla restore` has filled it. `flotilla restore --abandon` opens it empty";
     return new ServiceError("restoring", detail);
   }
   if (hasRecords(mark) && mark.standby !== undefined) {

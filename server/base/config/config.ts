@@ -35,6 +35,7 @@ import {
   choice,
   integer,
   optionalText,
+  optionalToggle,
   parsed,
   text,
   toggle,
@@ -98,10 +99,9 @@ const table = {
     help: "Go on although nodes run on older copies of their data directories, and give up the writes that these lack. Use it for one start, after you have put all nodes back on purpose. Nodes that start later lose their replicas",
     default: false,
   }),
-  awaitRestore: toggle({
+  awaitRestore: optionalToggle({
     section: node,
-    help: "Found a new cluster closed to clients, until a restore or the promotion of a standby opens it. It has no effect on a cluster that exists",
-    default: false,
+    help: "Found a new cluster closed to clients, until a restore or the promotion of a standby opens it. By default, it is closed if --backup-target has keys. It has no effect on a cluster that exists",
   }),
   httpHost: text({
     section: node,

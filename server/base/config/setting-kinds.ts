@@ -159,6 +159,11 @@ export function toggle(row: Common & { default: boolean }): Setting<boolean> {
   };
 }
 
+/** Like `toggle`, for a setting that is null unless it is given. */
+export function optionalToggle(row: Common): Setting<boolean | null> {
+  return { ...toggle({ ...row, default: false }), defaultText: "" };
+}
+
 /** Declares a setting with a parser of its own. */
 export function parsed<Value>(
   row: Common & {

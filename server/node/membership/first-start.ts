@@ -9,7 +9,7 @@ import type { PeerWiring } from "./old-copy.ts";
 import { configurationOf, desiredReplicas } from "../replicas/map-reconciler.ts";
 
 type FirstStartOptions = Pick<JoinerOptions, "own" | "others" | "ask" | "isStopped"> &
-  Pick<ClusterNodeOptions, "config" | "home" | "log" | "clock" | "timers"> &
+  Pick<ClusterNodeOptions, "config" | "home" | "log" | "clock" | "timers" | "targetHasKeys"> &
   Pick<NodeCore & PeerWiring, "replicas" | "addresses">;
 
 /** Interval between two rounds of questions to the other nodes. */
@@ -30,9 +30,9 @@ export class FirstStart {
 
   constructor(options: FirstStartOptions) {
     this.#options = options;
-    const { config, home, own: hello, others } = options;
+    const { config, home, own: hello, others, targetHasKeys } = options;
     const founders = [config.nodeId, ...others.keys()];
-    this.founding = new Founding({ config, home, hello, founders });
+    this.founding = new Founding({ config, home, hello, founders, targetHasKeys });
   }
 
   /** The nodes whose silence keeps this node from founding a cluster. */

@@ -1,4 +1,5 @@
 import { createHash } from "node:crypto";
+import { messageOf } from "../../../cluster/errors.ts";
 import type {
   Hello,
   HelloResponse,
@@ -10,9 +11,10 @@ import { foundingMap } from "../../../cluster/sharding/map-change.ts";
 import { decodeMap, encodeMap } from "../../../cluster/sharding/map-json.ts";
 import type { NodeId } from "../../../cluster/types.ts";
 import type { Config } from "../../base/config/config.ts";
-import type { NodeHome } from "../replicas/node-options.ts";
+import type { ClusterNodeOptions, NodeHome } from "../replicas/node-options.ts";
+import { MembershipRefusal } from "./refusal.ts";
 
-interface FoundingOptions {
+interface FoundingOptions extends Pick<ClusterNodeOptions, "targetHasKeys"> {
   readonly config: Pick<Config, "shards" | "replicationFactor" | "awaitRestore">;
   readonly home: Pick<NodeHome, "identity" | "remember">;
   readonly founders: readonly NodeId[];
@@ -34,6 +36,7 @@ const tokensPerShard = 64;
 export class Founding {
   readonly #options: FoundingOptions;
   #isOpen = false;
+  #targetHasKeys: Promise<boolean> | undefined;
   /** Runs the steps that read and change the accepted proposal, one at a time. */
   #steps: Promise<unknown> = Promise.resolve();
 
@@ -61,7 +64,7 @@ export class Founding {
       if (!this.#isOpen || proposal.attempt <= this.#attempt) {
         return null;
       }
-      const objection = this.#objectionTo(proposal);
+      const objection = this.#objectionTo(proposal) ?? (await this.#objectionToOpening(proposal));
       if (objection === null) {
         await this.#options.home.remember({ accepted: proposal });
       }
@@ -76,9 +79,10 @@ export class Founding {
    * founders.
    */
   async propose(others: readonly HelloResponse[]): Promise<ClusterMap | null> {
+    const isClosed = await this.#mustAwaitRestore();
     const hellos = [this.#options.hello(), ...others.map((other) => other.hello)];
     const present = this.accepted;
-    const fits = present !== null && this.#fits(mapOf(present), hellos);
+    const fits = present !== null && this.#fits(mapOf(present), hellos, isClosed);
     const differing = others.filter(({ accepted }) => !isSame(accepted, present));
     if (fits && differing.length === 0) {
       return this.found(present);
@@ -88,7 +92,7 @@ export class Founding {
     const largest = Math.max(0, ...attempts);
     if (!fits || largest >= present.attempt) {
       const attempt = 1 + Math.max(largest, this.#attempt);
-      await this.consider({ attempt, map: encodeMap(this.#firstMap(attempt, hellos)) });
+      await this.consider({ attempt, map: encodeMap(this.#firstMap(attempt, hellos, isClosed)) });
     }
     return null;
   }
@@ -139,10 +143,11 @@ export class Founding {
     if (theirs.join() !== [...founders].sort().join()) {
       return `--initial-cluster differs: ${own.nodeId} was given ${[...founders].sort().join(", ")}, another node ${theirs.join(", ")}`;
     }
+    const isClosed = map.awaitsRestore === true;
     const settings = [
       ["--shards", config.shards, map.shards.length - 1],
       ["--replication-factor", config.replicationFactor, map.replicationFactor],
-      ["--await-restore", config.awaitRestore, map.awaitsRestore === true],
+      ["--await-restore", config.awaitRestore ?? isClosed, isClosed],
     ] as const;
     const differing = settings.find(([, ours, proposed]) => ours !== proposed);
     if (differing !== undefined) {
@@ -154,21 +159,45 @@ export class Founding {
       : `the proposal names an earlier data directory of ${own.nodeId}`;
   }
 
+  async #objectionToOpening(proposal: FoundingProposal): Promise<string | null> {
+    if (mapOf(proposal)?.awaitsRestore === true) {
+      return null;
+    }
+    const { nodeId } = this.#options.hello();
+    const objection = `the backup target of ${nodeId} has keys: give all nodes --await-restore, or --await-restore=false`;
+    return this.#mustAwaitRestore().then((must) => (must ? objection : null), messageOf);
+  }
+
+  /** A cluster that has lost all disks must not tell its clients that their keys do not exist. */
+  async #mustAwaitRestore(): Promise<boolean> {
+    const { config, targetHasKeys } = this.#options;
+    if (config.awaitRestore !== null || targetHasKeys === undefined) {
+      return config.awaitRestore === true;
+    }
+    this.#targetHasKeys ??= targetHasKeys().catch((error: unknown) => {
+      this.#targetHasKeys = undefined;
+      throw new MembershipRefusal(
+        `no cluster is founded while --backup-target may have keys that await their restore: ${messageOf(error)}. Repair the target, or give --await-restore=true or false`,
+      );
+    });
+    return this.#targetHasKeys;
+  }
+
   /** Returns whether the map has exactly the instances in `hellos`, and this node's settings. */
-  #fits(map: ClusterMap | null, hellos: readonly Hello[]): boolean {
+  #fits(map: ClusterMap | null, hellos: readonly Hello[], isClosed: boolean): boolean {
     const { config } = this.#options;
     return (
       map !== null &&
       map.shards.length - 1 === config.shards &&
       map.replicationFactor === config.replicationFactor &&
-      (map.awaitsRestore === true) === config.awaitRestore &&
+      (map.awaitsRestore === true) === isClosed &&
       map.nodes.length === hellos.length &&
       hellos.every(({ instanceId }) => map.nodes.some((node) => node.instanceId === instanceId))
     );
   }
 
-  #firstMap(attempt: number, hellos: readonly Hello[]): ClusterMap {
-    const { shards, replicationFactor, awaitRestore } = this.#options.config;
+  #firstMap(attempt: number, hellos: readonly Hello[], isClosed: boolean): ClusterMap {
+    const { shards, replicationFactor } = this.#options.config;
     const instances = hellos.map(({ instanceId }) => instanceId).sort();
     const seed = JSON.stringify([attempt, shards, replicationFactor, instances]);
     const featureLevel = Math.min(...hellos.map((hello) => hello.featureLevel));
@@ -189,7 +218,7 @@ export class Founding {
     if (result.type === "refused") {
       throw new Error(`the cluster cannot be founded: ${result.reason}`);
     }
-    return awaitRestore ? { ...result.map, awaitsRestore: true } : result.map;
+    return isClosed ? { ...result.map, awaitsRestore: true } : result.map;
   }
 }
 

@@ -72,7 +72,9 @@ export class Member {
       transport.hello(address, request, helloTimeoutMs);
     const isStopped = (): boolean => this.#isStopping;
     const shared = { ask, log, clock, timers, others, addresses, isStopped };
-    this.#firstStart = new FirstStart({ ...shared, config, home, replicas, own: hello });
+    const { targetHasKeys } = node;
+    const own = { config, home, replicas, own: hello, targetHasKeys };
+    this.#firstStart = new FirstStart({ ...shared, ...own });
     this.oldCopy = new OldCopy(core, node);
     this.split = new Split(core);
     this.#checker = new MembershipChecker({

@@ -63,6 +63,7 @@ export function wireNode(parts: NodeParts, owner: NodeOwner): WiredNode {
     bootstrapHash: parts.bootstrapHash,
     verifier: parts.verifier,
     archive: parts.archive,
+    targetHasKeys: parts.backupStore?.hasKeys,
     schedule: soon,
     random: Math.random,
     space: () => directory.space.state,

@@ -68,6 +68,8 @@ export interface ClusterNodeOptions extends Omit<
   readonly work?: WorkObserver;
   /** Returns the target of continuous backup. Omitted or null without one. */
   readonly archive?: ArchiverOptions["storeOf"];
+  /** Resolves to whether the backup target has keys of any cluster. Omitted without a target. */
+  readonly targetHasKeys?: (() => Promise<boolean>) | undefined;
   /** Replaces the sizes and times of large values, in simulations. */
   readonly largeLimits?: LargeLimits;
   /** Records spans. Undefined when tracing is off. */

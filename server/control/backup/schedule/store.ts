@@ -19,6 +19,8 @@ export interface BackupStore {
   list(isWanted: (name: string) => boolean, work: Work): Promise<readonly StoredBackup[]>;
   /** Deletes the segments of continuous backup that only old points need. */
   expireChains(expiry: SegmentExpiryOptions, work: Work): Promise<KeptBackups>;
+  /** Resolves to whether a backup or a segment of any cluster has keys, or may have some. */
+  readonly hasKeys: () => Promise<boolean>;
   /** Lists the backups of all clusters for people. Settles within some seconds. */
   inventory(): Promise<Inventory & { readonly target: string }>;
   /** Deletes the files of a backup. Does nothing if there are none. */

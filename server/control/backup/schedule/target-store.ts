@@ -1,7 +1,7 @@
 import { allKeysOf } from "../../../../storage/backup/records/counts.ts";
 import { dirname, resolve } from "node:path";
 import { deleteBackup, listBackups } from "../../../../storage/backup/files/catalog.ts";
-import { listChains } from "../../../../storage/backup/archive/chains.ts";
+import { listChains, listSegmentPage } from "../../../../storage/backup/archive/chains.ts";
 import { scanArchive } from "../../../../storage/backup/archive/archive.ts";
 import { expireSegments } from "../../../../storage/backup/continuous/expiry.ts";
 import { type BackupKey, readKeyFile } from "../../../../storage/backup/files/encryption.ts";
@@ -94,9 +94,22 @@ export function storeIn(parent: Target, key: BackupKey | null): TargetStore {
         ? expireSegments(await scanArchive(parent, options), expiry, work)
         : { needed: [], foreign: [] };
     },
+    hasKeys: () => hasKeys(parent, AbortSignal.timeout(inventoryMs.work)),
     inventory: sharedInventory(parent),
     delete: (name, { signal }) => deleteBackup(parent.below(name), signal),
   };
+}
+
+async function hasKeys(parent: Target, signal: AbortSignal): Promise<boolean> {
+  for (const chain of await listChains(parent, signal)) {
+    // A chain begins with an empty segment.
+    if ((await listSegmentPage(chain, 1, signal)).numbers.length > 0) {
+      return true;
+    }
+  }
+  return (await listBackups(parent, signal)).some(({ manifest, problem }) =>
+    manifest === null ? problem?.code !== "missing" : allKeysOf(manifest.counts) > 0,
+  );
 }
 
 /**
