@@ -310,7 +310,23 @@ describe("With damage in the target,", () => {
     assert.equal(await content("latest"), "a=1 b=1 c=1 d=1");
     site.target.damage(dataOf(/wednesday/));
     assert.equal(await content("latest"), "a=1 b=1 c=1");
+    const find = (at: string) => awaitPoint(site.target, at, { isWhole: true }, site.keys);
+    await assert.rejects(find("latest"), /passed over[^]*--at changes-/);
   });
+
+  for (const hasSign of [true, false]) {
+    test(`a damaged last segment ${hasSign ? "with" : "without"} a sign of life is not left out of latest`, async () => {
+      const { site, cluster, store } = await begin();
+      await store(cluster, "b");
+      await store(cluster, "c");
+      cluster.stop();
+      site.target.damage(site.target.paths().at(-1) ?? "");
+      void (hasSign || site.target.lose(`${chain}/.alive.json`));
+      const find = (at: string) => awaitPoint(site.target, at, { isWhole: true }, []);
+      const [, named = ""] = /--at (\S+)/.exec(await find("latest").then(String, String)) ?? [];
+      assert.equal((await site.fold(await find(named))).content, "a=1 b=1");
+    });
+  }
 
   const harms = {
     "a lost segment": (site: Site) => site.target.lose(`${chain}/000000003`),
@@ -601,7 +617,13 @@ test("retention leaves the segments behind a link, and removes the link of an ex
     const [name = "", ...rest] = path.split("/");
     const file = join(name.startsWith("changes-") ? moved : join(target.name, name), ...rest);
     await mkdir(dirname(file), { recursive: true });
-    await writeFile(file, site.target.below(dirname(path)).read(basename(path)));
+    await writeFile(
+      file,
+      rest
+        .slice(0, -1)
+        .reduce((it, each) => it.below(each), site.target.below(name))
+        .read(basename(path)),
+    );
   }
   await symlink(moved, join(target.name, chainName(cluster.disk.id, 1)));
   const before = await readdir(moved, { recursive: true });

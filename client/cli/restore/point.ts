@@ -3,6 +3,7 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type { HistoryChoice } from "../../../storage/backup/archive/archive.ts";
+import { segmentId } from "../../../storage/backup/archive/chains.ts";
 import { foldPoint } from "../../../storage/backup/continuous/fold-point.ts";
 import {
   findPoint,
@@ -44,6 +45,9 @@ export async function awaitPoint(
     const archive = await scanForPoint(target, wanted, choice, { keys });
     try {
       const point = await findPoint(archive, wanted, choice, { keys, showTime: momentText });
+      if (wanted === "latest" && point.isOutdated === true) {
+        throw outdated(point);
+      }
       point.warnings.forEach((warning) => note(`Warning: ${warning}`));
       note(`Restoring the cluster ${point.history} as of ${momentText(point.atMs)}.`);
       return point;
@@ -59,6 +63,16 @@ export async function awaitPoint(
     }
     await new Promise<void>((resolve) => after(pollMs, resolve));
   }
+}
+
+function outdated({ warnings, atMs, chain, last, bases: [base] }: RestorePoint): Exit {
+  const way = chain ? `give --at ${segmentId(chain.name, last)}` : `restore ${base?.target.name}`;
+  const lines = [
+    "the latest state cannot be restored:",
+    ...warnings.map((warning) => `  ${warning}`),
+    `To accept the state of ${momentText(atMs)}, ${way}`,
+  ];
+  return refusal(lines.join("\n"), exitCodes.notFound);
 }
 
 function wantedBy(text: string): WantedPoint {

@@ -451,7 +451,7 @@ export class Replicator {
     for (let standby = start; ;) {
       const plan = await source.planPromotion(standby, allowsOlder);
       if (plan.type === "blocked") {
-        this.#options.note(`Warning: the source has gone on after this state: ${plan.reason}.`);
+        this.#acceptOlder(plan.reason, allowsOlder);
         return standby.has_users ? standby : this.#confirm(source, standby, null);
       }
       if (plan.type === "current") {
@@ -459,9 +459,20 @@ export class Replicator {
       }
       standby = await this.#applyPlan(source, standby, plan);
       if (plan.type === "gap" && plan.point.chain === null) {
+        if (plan.point.isOutdated === true) {
+          this.#acceptOlder("no later base can be restored", allowsOlder);
+        }
         return standby;
       }
     }
+  }
+
+  #acceptOlder(reason: string, allowsOlder: boolean): void {
+    const text = `the source has gone on after this state: ${reason}.`;
+    if (!allowsOlder) {
+      throw new Error(`${text}\nTo open the standby without those writes, add --allow-older.`);
+    }
+    this.#options.note(`Warning: ${text}`);
   }
 
   /** Hands a standby that this command has taken back to its replicator. It cannot open then. */

@@ -31,7 +31,13 @@ import { comparePositions, clockSlackMs } from "../files/lineage.ts";
 import type { Manifest } from "../files/manifest.ts";
 import { verifyBackup } from "../read.ts";
 import { allKeysOf } from "../records/counts.ts";
-import { BackupError, ArchiveRefusal, ambiguousTime } from "../targets/backup-error.ts";
+import {
+  BackupError,
+  ArchiveRefusal,
+  ambiguousTime,
+  hasCode,
+  refusedFileOrThrow,
+} from "../targets/backup-error.ts";
 import type { Target } from "../targets/target.ts";
 import type { MomentCut } from "./last-changes.ts";
 
@@ -57,6 +63,8 @@ export interface RestorePoint {
   readonly revision: number;
   /** Messages about backups and segments that may be newer, but were skipped. */
   readonly warnings: readonly string[];
+  /** Set on a newest point if the target shows a later state, which cannot be restored. */
+  readonly isOutdated?: boolean;
   /** See `FoldRequest.needed`. */
   readonly needed?: readonly string[] | undefined;
 }
@@ -177,7 +185,11 @@ export function newestPoints(history: ClusterHistory): RestorePoint[] {
     const reached = point.chain ? stretch?.end : point.bases[0]?.manifest;
     const isBehind = head !== undefined && (reached?.revision ?? 0) < head.revision;
     const behind = `the cluster has gone on until ${head?.taken_at}, but no base reaches that`;
-    return { ...point, warnings: isBehind ? [...warnings, behind] : warnings };
+    return {
+      ...point,
+      isOutdated: isBehind,
+      warnings: isBehind ? [...warnings, behind] : warnings,
+    };
   });
 }
 
@@ -226,8 +238,18 @@ async function newestIntact(
   for (const point of points) {
     const problem = point === points.at(-1) ? null : await verifyBaseOf(point, options);
     if (problem === null) {
+      // A survey takes the last intact manifest for the end of a chain.
+      const next =
+        point.chain &&
+        (await segmentManifest(point.chain, point.last + 1, options.signal).catch(
+          refusedFileOrThrow,
+        ));
+      if (point.isOutdated !== true && hasCode(next, "damaged")) {
+        passed.push(next.message);
+      }
       return {
         ...point,
+        isOutdated: point.isOutdated === true || passed.length > 0,
         warnings: [...point.warnings, ...passed, ...warningsAboutOrder(history, point)],
       };
     }

@@ -170,7 +170,8 @@ test("a promotion applies the intact segments before a damaged one", async () =>
       await scene.write(writes);
     }
     origin.damage(4, damage);
-    assert.match(await scene.promotes(3), /Warning.*000000004/);
+    assert.match(await scene.refusal(), /000000004[^]*--allow-older/);
+    await scene.promotes(3, { allowsOlder: true });
   }
 });
 
@@ -181,7 +182,8 @@ test("a promotion passes over a damaged segment after a gap", async () => {
   await scene.write({ e: "1" });
   await scene.write({ f: "1" });
   origin.damage(4, "changed");
-  await scene.promotes(3);
+  assert.match(await scene.refusal(), /--allow-older/);
+  await scene.promotes(3, { allowsOlder: true });
 });
 
 test("a promotion reaches a backup after a gap, unless an older state is allowed", async () => {
@@ -546,7 +548,7 @@ test("a standby whose chain is gone does not go back to an older backup", async 
   const { scene, replicator, origin } = await Scene.start(start);
   replicator.kill();
   origin.target.lose(chain);
-  await scene.promotes(1);
+  await scene.promotes(1, { allowsOlder: true });
 });
 
 test("a standby that does not know its revision takes no backup for a later one", async () => {
