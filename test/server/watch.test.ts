@@ -267,6 +267,34 @@ describe("A watch", () => {
     assert.deepEqual(await reader.take(1), ["put a2=2"]);
   });
 
+  for (const [where, holders] of [
+    ["here", [0]],
+    ["on another node", [1]],
+  ] as const) {
+    test(`marks the end of each entry that it reads ${where}, also after a full read`, async (t) => {
+      const all = await nodes(t, { nodes: 2, holders: () => holders });
+      const long = "".padEnd(300_000);
+      all.write(make.put("a1", ""), make.put("a2", ""), make.put("other", ""));
+      all.write(make.put("a3", long), make.put("a4", ""));
+      all.write(make.put("a5", long), make.put("other", ""));
+      const reader = new Reader(all.node(0), { after: at(0), filter: under("a") });
+      for (const [start, hasMore] of [
+        ["put a1", true],
+        ["put a2", false],
+        ["put a3", true],
+        ["put a4", false],
+        ["put a5", true],
+        ["progress", false],
+      ]) {
+        const item = await reader.next();
+        assert.deepEqual(
+          [short(item).split("=")[0], Object(item).entry],
+          [start, { shard, hasMore }],
+        );
+      }
+    });
+  }
+
   test("is reset only when no node has the history", async (t) => {
     const all = await nodes(t, { nodes: 3 });
     all.write(make.put("a", "1"));

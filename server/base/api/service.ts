@@ -276,7 +276,12 @@ export type WatchItem =
       readonly events: readonly ChangeEvent[];
       readonly positions: WatchPositions;
     }
-  | { readonly type: "change"; readonly event: ChangeEvent; readonly positions: WatchPositions }
+  | {
+      readonly type: "change";
+      readonly event: ChangeEvent;
+      readonly positions: WatchPositions;
+      readonly entry?: EntryMark;
+    }
   /**
    * An empty item that readers ignore. It follows large changes, because a waiting loop or
    * generator keeps its last item alive.
@@ -285,12 +290,21 @@ export type WatchItem =
   /** The reader has received the whole current state. */
   | { readonly type: "synced"; readonly positions: WatchPositions }
   /** No watched key has changed, but the positions have advanced. */
-  | { readonly type: "progress"; readonly positions: WatchPositions }
+  | { readonly type: "progress"; readonly positions: WatchPositions; readonly entry?: EntryMark }
   /**
    * The node no longer has the changes after the requested position. It sends the current state as
    * `records`, then `synced`.
    */
   | { readonly type: "reset"; readonly positions: WatchPositions };
+
+/**
+ * Tells where the changes of one log entry end. After an item with `hasMore`, the entry lasts until
+ * an item of the same shard without it. Items of other shards may come in between.
+ */
+export interface EntryMark {
+  readonly shard: ShardId;
+  readonly hasMore: boolean;
+}
 
 /**
  * A position in each shard's changes. The index of the meta shard is the id of the last arc move

@@ -3,6 +3,7 @@ import { metaShard, type ShardId } from "../../../cluster/types.ts";
 import type { ChangeEvent } from "../../../storage/commands/commands.ts";
 import type { ServiceError } from "../../base/api/errors.ts";
 import {
+  type EntryMark,
   type HeldPart,
   holdFreely,
   type WatchItem,
@@ -281,19 +282,30 @@ export class MergedStream implements ChangeSink, WatchStream {
       if (this.#interruption !== null) {
         return true;
       }
+      const wasWithin = feed.position.events > 0;
       const chunk = this.#feeds.take(feed, reading(feed));
       if (chunk === "gone") {
         this.#interrupt("reset");
         return true;
       }
-      for (const change of chunk?.changes ?? []) {
+      const { shard } = feed;
+      const changes = chunk?.changes ?? [];
+      const isWithin = feed.position.events > 0;
+      if (wasWithin && !isWithin && changes.length === 0 && !this.#mustTellState) {
+        // The last read has ended within an entry whose other changes do not match.
+        const entry = { shard, hasMore: false };
+        yield this.#told({ type: "progress", positions: this.#positions(), entry });
+      }
+      for (const [at, change] of changes.entries()) {
         if (this.#interruption !== null) {
           return true;
         }
         hasTold = true;
         this.#within = { feed, position: positionAfter(change) };
         if (selects(change.event.key)) {
-          yield this.#told(this.#change(change.event, this.#positions()));
+          const next = changes[at + 1];
+          const hasMore = next === undefined ? isWithin : next.index === change.index;
+          yield this.#told(this.#change(change.event, { shard, hasMore }));
         }
       }
       if (this.#interruption === null) {
@@ -342,10 +354,10 @@ export class MergedStream implements ChangeSink, WatchStream {
     }
   }
 
-  #change(event: ChangeEvent, positions: WatchPositions): WatchItem {
+  #change(event: ChangeEvent, entry: EntryMark): WatchItem {
     this.#options.counts.events += 1;
     this.#sentBytes += eventBytes(event);
-    return { type: "change", event, positions };
+    return { type: "change", event, positions: this.#positions(), entry };
   }
 
   #told(item: WatchItem): WatchItem {

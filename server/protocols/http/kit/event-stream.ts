@@ -53,10 +53,10 @@ export class EventStream {
 
   /**
    * Sends one event. Resolves when the client has read enough for the next event to be sent. `data`
-   * must be one line.
+   * must be one line. `fields` are further lines, each with its end.
    */
-  send(event: string, id: string, data: EventData): Promise<void> {
-    return this.#write(headOf(event, id), data);
+  send(event: string, id: string, data: EventData, fields = ""): Promise<void> {
+    return this.#write(headOf(event, id, fields), data);
   }
 
   /** Like `send`, for one or more events with the same name and id. They share one write. */
@@ -134,6 +134,6 @@ export class EventStream {
   }
 }
 
-function headOf(event: string, id: string): string {
-  return `event: ${event}\nid: ${id}\ndata: `;
+function headOf(event: string, id: string, fields = ""): string {
+  return `event: ${event}\nid: ${id}\n${fields}data: `;
 }

@@ -31,7 +31,12 @@ import {
   streamSignal,
   streamTimeout,
 } from "../kit/route-kit.ts";
-import type { WatchItem, WatchPositions, WatchStream } from "../../../base/api/service.ts";
+import type {
+  EntryMark,
+  WatchItem,
+  WatchPositions,
+  WatchStream,
+} from "../../../base/api/service.ts";
 import type { Keyspace, KeysWatch } from "../../../data/keyspace/keyspace.ts";
 
 /** Adds GET /v1/watch, which sends changes as server-sent events that any node can resume. */
@@ -45,7 +50,7 @@ export const watchRoutes: Routes = (app, kit) => {
       const isChecked = request.headers["flotilla-liveness"] === "true";
       const ids = new WatchIds(kit.keyspace);
       const onLive = (): void => (isChecked ? stream.signal("live") : undefined);
-      const watch = { ...watchRequestOf(form, request, ids), onLive, ids };
+      const watch = { ...watchRequestOf(form, request, ids), onLive, ids, marksEntries: isChecked };
       // Start the watch before sending the status, so that an immediate error gets its own status.
       const items = await kit.keyspace.watch(watch, callOf(request, null));
       const headers = isChecked ? ["Flotilla-Liveness", "true"] : [];
@@ -85,7 +90,7 @@ class WatchIds {
   }
 }
 
-type NamedWatch = KeysWatch & { readonly ids: WatchIds };
+type NamedWatch = KeysWatch & { readonly ids: WatchIds; readonly marksEntries: boolean };
 
 function watchForm(kit: RouteKit) {
   const { keyBytesMax } = kit.config;
@@ -177,7 +182,7 @@ function eventsOf(item: WatchItem): readonly ChangeEvent[] {
 async function sendItem(
   stream: EventStream,
   item: WatchItem,
-  { wantPrevious, ids }: NamedWatch,
+  { wantPrevious, ids, marksEntries }: NamedWatch,
 ): Promise<void> {
   if (item.type === "records") {
     const [first] = item.events;
@@ -186,8 +191,14 @@ async function sendItem(
     await stream.sendAll("put", ids.of(item.positions), data);
   } else if (item.type !== "filler") {
     const name = item.type === "change" ? item.event.kind : item.type;
-    await stream.send(name, ids.of(item.positions), await dataOf(item, wantPrevious));
+    const fields = marksEntries && "entry" in item ? fieldsOf(item.entry) : "";
+    await stream.send(name, ids.of(item.positions), await dataOf(item, wantPrevious), fields);
   }
+}
+
+/** The data of a change is the same for all watches, so its mark has fields of its own. */
+function fieldsOf({ shard, hasMore }: EntryMark): string {
+  return `shard: ${shard}\n${hasMore ? "more: true\n" : ""}`;
 }
 
 type Written = EventData | Promise<EventData>;
@@ -235,7 +246,7 @@ function watchDocs(form: ReturnType<typeof watchForm>): RouteDocs {
     headers: {
       "Last-Event-ID": "Resume after this event.",
       "Flotilla-Liveness":
-        "`true` asks for a heartbeat every second, and for the event `live` once changes of all shards arrive. The answer repeats the header.",
+        "`true` asks for a heartbeat every second, for the event `live` once changes of all shards arrive, and for the fields `shard` and `more`, which group the changes of one log entry. The answer repeats the header.",
     },
     responses: {
       200: { description: "The stream.", content: { "text/event-stream": Type.String() } },
