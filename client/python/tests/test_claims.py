@@ -1,6 +1,7 @@
 """Locks and queues."""
 
 import asyncio
+import functools
 import math
 import re
 import threading
@@ -185,7 +186,8 @@ def test_a_job_that_is_written_back_keeps_its_time(proxy, key, has_keep, monkeyp
     if not has_keep:
         # The node then refuses the word, as release 0.5.0 does.
         note = proxy._note
-        monkeypatch.setattr(proxy, "_note", lambda piece: note(piece).replace(b"keep", b"kept"))
+        spoil = functools.partial(re.sub, rb'(delay[=":]+)keep', rb"\1kept")
+        monkeypatch.setattr(proxy, "_note", lambda piece: spoil(note(piece)))
     at = datetime.now(UTC) + timedelta(hours=2)
     with flotilla.Client(proxy.url) as client:
         job = client.enqueue(key + "/", "old", at=at)

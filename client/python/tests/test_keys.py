@@ -167,3 +167,13 @@ def test_get_waits_for_a_key(client, observer, key):
         assert client.get(key, wait=30).value == b"late"
     finally:
         writer.join()
+
+
+def test_the_pages_of_a_snapshot_show_one_moment(client, key):
+    client.txn([flotilla.Put(f"{key}{number}", "old") for number in range(3)])
+    texts = []
+    for entry in client.list(key, page_size=1, consistency="snapshot"):
+        texts.append(entry.text)
+        client.put(f"{key}2", "new")
+    assert texts == ["old"] * 3
+    assert client.count(key, consistency="snapshot") == 3

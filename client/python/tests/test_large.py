@@ -154,14 +154,12 @@ def test_a_source_that_is_unread_or_begins_anew_can_be_repeated(connect, client,
         assert client.get(key).value == expected
 
 
-def test_a_new_source_around_a_used_one_is_refused_or_causes_a_warning(client, key):
+def test_a_new_source_around_a_used_one_is_refused(client, key):
     used = pieces_of(b"ab")
     client.upload(key, used)
     with pytest.raises(flotilla.NotDoneError, match="no bytes"):
-        client.upload(key, map(bytes, used), allow_empty=False)
-    assert client.get(key).value == b"ab"
-    with pytest.warns(UserWarning, match="has replaced a value"):
         client.upload(key, map(bytes, used))
+    assert client.get(key).value == b"ab"
 
 
 class Measured(Continuing):

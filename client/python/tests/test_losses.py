@@ -1,7 +1,9 @@
 """Nothing disappears in silence, and nothing stays behind: digits, arguments and connections."""
 
+import inspect
 import json
 import socket
+from dataclasses import replace
 from decimal import Decimal
 
 import pytest
@@ -27,22 +29,45 @@ def test_json_keeps_numbers(client, key):
     ]
 
 
-def test_json_warns_of_what_python_cannot_hold(client, key):
+def test_json_refuses_what_python_cannot_hold(client, key):
     long = "0.12345678901234567890123"
-    with pytest.warns(UserWarning, match="parse_float"):
-        assert parsed(client, key, long) == float(long)
-    with pytest.warns(UserWarning, match="parse_float"):
-        parsed(client, key, "99999999999999.99")
+    for text in long, "99999999999999.99":
+        with pytest.raises(ValueError, match="parse_float"):
+            parsed(client, key, text)
     assert parsed(client, key, long, parse_float=Decimal) == Decimal(long)
-    with pytest.warns(UserWarning, match="object_pairs_hook"):
-        assert parsed(client, key, '{"a": 1, "a": 2}') == {"a": 2}
+    assert parsed(client, key, long, parse_float=float) == float(long)
+    with pytest.raises(ValueError, match="object_pairs_hook"):
+        parsed(client, key, '{"a": 1, "a": 2}')
+    assert parsed(client, key, '{"a": 1, "a": 2}', object_pairs_hook=dict) == {"a": 2}
     assert parsed(client, key, '{"a": 1}', object_hook=list) == ["a"]
 
 
-def test_an_argument_without_effect_warns(client, key):
-    with pytest.warns(UserWarning, match="idempotency_key") as caught:
-        client.put(key, "1", idempotency_key="")
-    with pytest.warns(UserWarning, match="content_type"):
+def test_every_method_refuses_an_empty_idempotency_key(client, key):
+    values = {"operations": [flotilla.Put(key, "")], "ttl": 1, "source": b""}
+    values["success"] = values["operations"]
+    for name, method in inspect.getmembers(flotilla.Client, inspect.isfunction):
+        parameters = [*inspect.signature(method).parameters.values()][1:]
+        if "idempotency_key" in [each.name for each in parameters]:
+            needed = [each.name for each in parameters if each.default is each.empty]
+            given = [values.get(each, key + each) for each in needed]
+            given = [key + "a/", key + "b/"] if name == "requeue" else given
+            given = [key + "q/", *given[1:]] if needed[0] == "prefix" else given
+            with pytest.raises(ValueError, match="idempotency_key"):
+                getattr(client, name)(*given, idempotency_key="").__enter__()
+    assert client.count(key) == 0
+
+
+def test_update_keeps_the_time_to_live_of_a_key_that_it_has_read(client, key):
+    names = [key + each for each in ("kept", "ended", "renewed", "new")]
+    client.txn([flotilla.Put(name, "1", ttl=3600) for name in names[:3]])
+    kept, ended, renewed, new = (flotilla.Put(name, "2") for name in names)
+    writes = [kept, replace(ended, ttl="none"), flotilla.Delete(renewed.key), renewed, new]
+    client.update(names, lambda *_: writes)
+    assert [bool(client.get(name).expires_in) for name in names] == [True, False, False, False]
+
+
+def test_an_argument_that_means_the_same_as_none_warns(client, key):
+    with pytest.warns(UserWarning, match="content_type") as caught:
         client.put(key, "1", content_type="")
     with pytest.warns(UserWarning, match="owner"), client.lock(key, owner=""):
         pass

@@ -9,6 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 
 import pytest
+from support import urls
 
 from flotilla.testing import start_node
 
@@ -21,6 +22,30 @@ full_run_only = pytest.mark.skipif(
 TESTS = """
 import subprocess, sys, httpx, pytest, flotilla
 from unittest import mock
+
+with mock.patch.dict("os.environ", {"FLOTILLA_ENDPOINTS": REAL}, clear=True):
+    of_module = [flotilla.Client(), flotilla.Client(REAL)]
+
+def assert_refused():
+    for client in of_module:
+        with pytest.raises(RuntimeError, match="pytest --flotilla"):
+            client.get("order")
+
+@pytest.fixture
+def cleanup():
+    assert_refused()
+    yield
+    assert_refused()
+
+def test_clients_of_modules(cleanup, flotilla_node):
+    assert_refused()
+    with flotilla.Client(REAL) as chosen:
+        chosen.get("order")
+
+def test_without_the_fixtures():
+    for client in of_module:
+        with client:
+            client.get("order")
 
 @pytest.mark.parametrize("turn", range(2))
 def test_names(flotilla_client, turn):
@@ -79,7 +104,7 @@ def temporary(tmp_path, monkeypatch):
 
 
 def test_each_test_has_an_empty_store_whatever_the_settings_of_its_user(tmp_path, temporary):
-    (tmp_path / "test_own.py").write_text(TESTS)
+    (tmp_path / "test_own.py").write_text(f"REAL = {urls()[0]!r}" + TESTS)
     Path(os.environ["FLOTILLA_CONTEXTS"]).write_text("broken")
     settings = {
         "FLOTILLA_DATA": str(temporary / "data"),
@@ -97,7 +122,7 @@ def test_each_test_has_an_empty_store_whatever_the_settings_of_its_user(tmp_path
         timeout=4 * SETTLE_SECONDS,
     )
     assert ended.returncode == 0, ended.stdout + ended.stderr
-    assert "8 passed" in ended.stdout
+    assert "10 passed" in ended.stdout
     assert list(temporary.iterdir()) == []
 
 

@@ -287,7 +287,9 @@ def test_an_entry_has_its_properties_and_its_digest_is_checked():
     damaged = Answer(200, headers | {"repr-digest": "sha-256=:AAAA:"}, b"v")
     assert run(keys.get(CLUSTER, "k"), damaged)[1].code == "digest_mismatch"
     plan = large.upload(CLUSTER, "k", SimpleNamespace(sha256="a"))
-    assert run(plan, answer({"large": {"sha256": "b"}}))[1].code == "digest_mismatch"
+    assert (
+        run(plan, answer({"revision": "1", "large": {"sha256": "b"}}))[1].code == "digest_mismatch"
+    )
 
 
 def test_a_download_continues_with_the_revision_of_its_first_answer():

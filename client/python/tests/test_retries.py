@@ -6,9 +6,12 @@ import re
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from operator import methodcaller
 
 import pytest
 from support import PATIENCE, begin_at, urls
+from test_begun_changes import CHANGES
 
 import flotilla
 from flotilla import Increment
@@ -25,6 +28,17 @@ def answer(status: int, body: str = "", kind: str = "text/html") -> bytes:
 def problem(status: int, code: str, applied: str, retryable: str) -> bytes:
     body = f'{{"code":"{code}","applied":"{applied}","retryable":{retryable}}}'
     return answer(status, body, "application/problem+json")
+
+
+def test_no_method_takes_the_notice_of_a_gateway_for_an_answer(proxy, key):
+    proxy.change = lambda _: answer(200, '{"message":"maintenance"}', "application/json")
+    reads = {name: methodcaller(name, key) for name in ("get", "count", "holder", "queue")}
+    reads |= {name: lambda it, name=name: next(getattr(it, name)(key)) for name in ("list", "jobs")}
+    changes = {name: partial(change, p=key) for name, change in CHANGES.items()}
+    with flotilla.Client(proxy.url, timeout=3) as client, ThreadPoolExecutor(32) as threads:
+        ends = {name: threads.submit(call, client) for name, call in (reads | changes).items()}
+    codes = {name: getattr(end.exception(), "code", None) for name, end in ends.items()}
+    assert codes == dict.fromkeys(ends, "bad_answer")
 
 
 def test_a_write_whose_answers_are_lost_is_applied_once(connect, proxy, key):

@@ -55,15 +55,15 @@ def test_arguments_count_before_variables_and_those_before_the_context(monkeypat
 
     save({"endpoints": "a:1,b:1", "token": "saved"})
     monkeypatch.delenv("FLOTILLA_ENDPOINTS")
-    assert found() == ("http://a:1", "http://b:1", "saved")
-    assert found("b:1") == ("http://b:1", "saved")
+    assert found() == ("https://a:1", "https://b:1", "saved")
+    assert found("b:1") == ("https://b:1", "saved")
     assert found("b:1,c:1") == ("http://b:1", "http://c:1", "")
     monkeypatch.setenv("FLOTILLA_CONTEXT", "saved")
-    assert found("c:1") == ("http://c:1", "saved")
+    assert found("c:1") == ("https://c:1", "saved")
     monkeypatch.setenv("FLOTILLA_ENDPOINTS", "d:1")
     monkeypatch.setenv("FLOTILLA_TOKEN", "variable")
-    assert found() == ("http://d:1", "variable")
-    assert found("c:1", token="argument") == ("http://c:1", "argument")
+    assert found() == ("https://d:1", "variable")
+    assert found("c:1", token="argument") == ("https://c:1", "argument")
 
 
 @pytest.mark.parametrize("text", ["30", "0s"])
@@ -73,14 +73,17 @@ def test_a_wrong_variable_for_the_timeout_only_warns(monkeypatch, text):
         assert resolve(None, {}).timeout == 10
 
 
-def test_a_wrong_member_only_warns_a_client_with_addresses(monkeypatch):
+def test_a_wrong_member_is_refused_because_it_may_be_a_certificate(monkeypatch):
     save({"endpoints": "a:1", "token": "saved", "note": 1})
-    with pytest.warns(UserWarning, match='"note"'):
-        assert resolve("a:1", {}).token() == "saved"
     monkeypatch.delenv("FLOTILLA_ENDPOINTS")
-    for endpoints, context in (None, None), ("a:1", "saved"):
+    for endpoints, context in (None, None), ("a:1", None), ("a:1", "saved"):
         with pytest.raises(ValueError, match='"note"'):
             resolve(endpoints, {"context": context})
+
+
+def test_tls_with_a_plain_port_gets_advice(connect, key):
+    with pytest.raises(flotilla.NotDoneError, match="write its address with http://"):
+        connect(os.environ["TEST_ENDPOINTS"].replace("http:", "https:"), timeout=2).get(key)
 
 
 def test_an_empty_member_counts_as_not_set():

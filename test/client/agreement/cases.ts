@@ -53,7 +53,7 @@ const fileOf = (context: unknown, rest: object = {}): string =>
   JSON.stringify({ current: "home", contexts: { home: context }, ...rest }, null, 2);
 const usual = fileOf(home);
 const two = fileOf(null, { contexts: { home, work: { endpoints: "w:1", token: "work" } } });
-const saved = { urls: ["http://a:1", "http://b:1"], token: "saved" };
+const saved = { urls: ["https://a:1", "https://b:1"], token: "saved" };
 const local = { urls: ["http://localhost:8080"] };
 const atA = { urls: ["http://a:1"] };
 const reached = {};
@@ -106,7 +106,6 @@ const contextFiles: Cases = {
   "a mistake in another context": contexts(two.replace('"token": "work"', '"tokn": "x"'), /"tokn"/),
   "a mistake, and given addresses": contexts(fileOf({ endpoint: "a:1" }), /"endpoint"/, {
     given: { endpoints: "c:1" },
-    except: { python: { urls: ["http://c:1"] } },
   }),
   "a member twice": contexts(usual.replace('"token"', '"endpoints"'), /is given twice/),
   "a list as the file": contexts("[]", wrongType),
@@ -144,7 +143,7 @@ const contextFiles: Cases = {
 };
 
 const withContexts = (rest: Omit<Case, "files">): Case => ({ files: { [place]: two }, ...rest });
-const atWork = { urls: ["http://w:1"], token: "work" };
+const atWork = { urls: ["https://w:1"], token: "work" };
 const emptyVariables = Object.fromEntries(
   ["ENDPOINTS", "TOKEN", "CA", "CERT", "KEY", "CONTEXT", "TIMEOUT", "HTTP_PORT"].map((name) => [
     `FLOTILLA_${name}`,
@@ -179,11 +178,15 @@ const precedence: Cases = {
     given: { endpoints: "a:1", token: "" },
     env: { FLOTILLA_TOKEN: "variable" },
     outcome: atA,
-    except: { python: { ...atA, token: "variable" } },
+    except: { python: { urls: ["https://a:1"], token: "variable" } },
   },
   "an address of the context gets its token": withContexts({
-    given: { endpoints: "HTTP://A:1/" },
-    outcome: { ...atA, token: "saved" },
+    given: { endpoints: "HTTPS://A:1/" },
+    outcome: { urls: ["https://a:1"], token: "saved" },
+  }),
+  "an address of the context, but without TLS, gets no token": withContexts({
+    given: { endpoints: "http://a:1" },
+    outcome: atA,
   }),
   "localhost is 127.0.0.1, and 80 is the usual port": contexts(
     fileOf({ ...home, endpoints: "localhost:80" }),
@@ -196,7 +199,7 @@ const precedence: Cases = {
   }),
   "other addresses get the token of a chosen context": withContexts({
     given: { endpoints: "a:1", context: "work" },
-    outcome: { ...atA, token: "work" },
+    outcome: { urls: ["https://a:1"], token: "work" },
   }),
   "other addresses, and wrong ones in the context": contexts(
     fileOf({ ...home, endpoints: "ftp://b" }),
@@ -284,7 +287,7 @@ const address = (text: string, outcome: readonly string[] | Outcome): Case => ({
 const addresses: Cases = {
   "no scheme": address("a:1", atA),
   "no port": address("a,https://b", ["http://a", "https://b"]),
-  "blanks, CR and commas": address(" a:1 ,, b:1,\r", saved.urls),
+  "blanks, CR and commas": address(" a:1 ,, b:1,\r", ["http://a:1", "http://b:1"]),
   "a byte order mark": address("\ufeffa:1", atA),
   "one address twice": address("a:1,http://a:1/", atA),
   "a path": address("127.0.0.1:$plain/Store//", { path: "/Store" }),
@@ -339,6 +342,23 @@ const wrongTimeout = (text: string): Case => ({
 });
 
 const values: Cases = {
+  "a token implies TLS beyond loopback": {
+    given: {
+      endpoints: "a:1,localhost.a:1,http://b:1,localhost:1,127.0.0.2,[::1]:1",
+      token: "secret",
+    },
+    outcome: {
+      urls: [
+        "https://a:1",
+        "https://localhost.a:1",
+        "http://b:1",
+        "http://localhost:1",
+        "http://127.0.0.2",
+        "http://[::1]:1",
+      ],
+      ...secret,
+    },
+  },
   "a token with blanks and CR": variable("TOKEN", " secret\r", secret),
   "a token with a byte order mark": variable("TOKEN", "\ufeffsecret", secret),
   "quotes are part of a token": variable("TOKEN", '"secret"', { token: '"secret"' }),
@@ -426,17 +446,16 @@ const authorities: Cases = {
   "an address without a scheme": {
     given: { endpoints: "a:1", ca: "$pki/root.crt" },
     outcome: { urls: ["https://a:1"] },
-    except: { typescript: atA },
   },
   "a given authority without TLS": {
-    given: { endpoints: "http://a:1", ca: "$pki/root.crt" },
+    given: { endpoints: "https://b:1,http://a:1", ca: "$pki/root.crt" },
     outcome: /https:\/\//,
-    except: { typescript: atA },
   },
   "a variable for the authority without TLS": {
     env: { FLOTILLA_ENDPOINTS: "http://a:1", FLOTILLA_CA: "ca.crt" },
     files: { "ca.crt": "unused" },
     outcome: atA,
+    except: { typescript: /https:\/\// },
   },
   NODE_EXTRA_CA_CERTS: byVariable("NODE_EXTRA_CA_CERTS", { python: unknownAuthority }),
   SSL_CERT_FILE: byVariable("SSL_CERT_FILE", {
@@ -475,7 +494,6 @@ const identities: Cases = {
   "a given certificate without a key": {
     given: { ...mutual, cert: "$pki/ann.crt" },
     outcome: /only together/,
-    except: { typescript: reached },
   },
   "a variable for a missing key": {
     env: { FLOTILLA_ENDPOINTS: "https://a:1", FLOTILLA_KEY: "tls.key" },
@@ -488,6 +506,7 @@ const identities: Cases = {
       FLOTILLA_CERT: "$pki/ann.crt",
     },
     outcome: reached,
+    except: { typescript: /only together/ },
   },
 };
 

@@ -5,6 +5,7 @@ import { readFileSync } from "node:fs";
 import { Socket, type TcpSocketConnectOpts } from "node:net";
 import { mock } from "node:test";
 import { Caller } from "../../../client/connection/caller.ts";
+import { nodeTlsNames, withTls } from "../../../client/calls/shared/tls-option.ts";
 import { Input } from "../../../client/cli/base/input.ts";
 import { callerFor } from "../../../client/cli/connect/settings.ts";
 import { checkVariables } from "../../../client/cli/variables.ts";
@@ -66,7 +67,8 @@ async function callerOf({ program, given, env, usesVariables }: Trial): Promise<
   );
   // `Flotilla` has these two parts, but does not show its settings.
   const options = { endpoints, token, timeout: timeout as Duration | undefined };
-  return new Caller(new NodeTransport({ ca, cert, key }), options);
+  const tls = (ca ?? cert ?? key) === undefined ? undefined : { ca, cert, key };
+  return new Caller(new NodeTransport(tls), withTls({ ...options, tls }, nodeTlsNames));
 }
 
 async function resultOf(trial: Trial): Promise<Result> {

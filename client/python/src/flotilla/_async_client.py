@@ -62,7 +62,7 @@ class AsyncLock(claims.LockBase):
         if not self._claim.is_over:
             plan = claims.release(self._cluster, self._claim, check=check)
             with CancelShield() as delay:
-                await self._driver.run(plan, delay)
+                await self._driver.run_change(plan, delay=delay)
         if not self._keeper.done():
             await asyncio.wait([self._keeper], timeout=1)
 
@@ -82,7 +82,7 @@ class AsyncJob(AsyncLock, claims.JobBase):
 
     async def finish(self, writes: Iterable[Operation] = ()) -> None:
         """Deletes the job and applies `writes` in one step, or raises `LockLostError`."""
-        await self._driver.run(claims.finish(self._cluster, self._claim, writes))
+        await self._driver.run_change(claims.finish(self._cluster, self._claim, writes))
 
     async def fail(
         self,
@@ -97,14 +97,14 @@ class AsyncJob(AsyncLock, claims.JobBase):
         `final` makes it a dead letter now. `delay` or `at` name the time of its next attempt.
         """
         plan = claims.fail(self._cluster, self._claim, error, final=final, delay=delay, at=at)
-        return await self._driver.run(plan)
+        return await self._driver.run_change(plan)
 
     async def _catch_up(self) -> None:
         await catch_up(self._calls)
 
     async def _complete(self) -> None:
         await self._catch_up()
-        await self._driver.run(claims.complete(self._cluster, self._claim))
+        await self._driver.run_change(claims.complete(self._cluster, self._claim))
 
 
 class _Block(claims.ClaimContext, Generic[L]):
@@ -131,7 +131,7 @@ class _Block(claims.ClaimContext, Generic[L]):
                 await self._held._complete()
             else:
                 plan = claims.fail_block(self._client._cluster, self._held._claim, error)
-                await self._client._driver.run(plan)
+                await self._client._driver.run_change(plan)
         finally:
             if not self._held._claim.is_inherited:
                 await self._held.release()
@@ -186,6 +186,16 @@ def _call(
     return functools.wraps(plan)(method)
 
 
+def _change(
+    plan: Callable[Concatenate[Cluster, P], Plan[T]],
+) -> Callable[Concatenate["AsyncClient", P], Coroutine[Any, Any, T]]:
+    async def method(self: "AsyncClient", /, *args: P.args, **kwargs: P.kwargs) -> T:
+        steps = plan(self._cluster, *args, **kwargs)
+        return await self._driver.run_change(steps, cast(Any, kwargs.get("timeout")))
+
+    return functools.wraps(plan)(method)
+
+
 def _iterator(
     flow: Callable[Concatenate[Cluster, P], Flow[T]],
 ) -> Callable[Concatenate["AsyncClient", P], AsyncIterator[T]]:
@@ -207,7 +217,8 @@ def _upload(
         **kwargs: P.kwargs,
     ) -> T:
         with Source(source, may_block=False) as body:
-            return await self._driver.run(plan(self._cluster, key, body, *args, **kwargs))
+            steps = plan(self._cluster, key, body, *args, **kwargs)
+            return await self._driver.run_change(steps, cast(Any, kwargs.get("timeout")))
 
     return functools.wraps(plan)(method)
 
@@ -259,12 +270,15 @@ class AsyncClient:
 
     def __init__(self, endpoints: Endpoints = None, **options: Unpack[Options]):
         settings = resolve(endpoints, options)
-        self._cluster = Cluster(settings.urls, settings.timeout, settings.has_fixed_token)
+        self._cluster = Cluster(
+            settings.urls, settings.timeout, settings.has_fixed_token, settings.is_of_test
+        )
         self._driver = AsyncDriver(Pool(settings))
 
     async def close(self) -> None:
-        """Closes all connections. Calls and watches raise, and locks are no longer renewed."""
-        self._driver.pool.close()
+        """Lets each change that has begun end. Other calls raise, and no lock is renewed."""
+        self._cluster.is_closed = True
+        await self._driver.close()
 
     async def __aenter__(self) -> Self:
         return self
@@ -298,26 +312,26 @@ class AsyncClient:
         await AsyncWork(self._driver, rules, function, functools.partial(AsyncJob, self)).run(stop)
 
     get = _call(keys.get)
-    put = _call(keys.put)
-    delete = _call(keys.delete)
-    increment = _call(keys.increment)
-    append = _call(keys.append)
-    touch = _call(keys.touch)
-    renew_group = _call(keys.renew_group)
-    delete_group = _call(keys.delete_group)
+    put = _change(keys.put)
+    delete = _change(keys.delete)
+    increment = _change(keys.increment)
+    append = _change(keys.append)
+    touch = _change(keys.touch)
+    renew_group = _change(keys.renew_group)
+    delete_group = _change(keys.delete_group)
     list = _iterator(keys.scan)
     count = _call(keys.count)
-    delete_prefix = _call(prefixes.delete_prefix)
-    batch = _call(multi_key.batch)
-    txn = _call(multi_key.txn)
-    update = _call(multi_key.update)
+    delete_prefix = _change(prefixes.delete_prefix)
+    batch = _change(multi_key.batch)
+    txn = _change(multi_key.txn)
+    update = _change(multi_key.update)
     watch = _stream(watches.watch, _events)
     lock = _claim(claims.acquire, AsyncLock)
     holder = _call(claims.holder)
-    enqueue = _call(claims.enqueue)
+    enqueue = _change(claims.enqueue)
     take = _claim(claims.take, AsyncJob)
     queue = _call(queues.queue)
     jobs = _iterator(queues.jobs)
-    requeue = _call(queues.requeue)
+    requeue = _change(queues.requeue)
     upload = _upload(large.upload)
     download = _stream(large.download, _download)

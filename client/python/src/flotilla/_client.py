@@ -13,7 +13,7 @@ from contextlib import (
 )
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Concatenate, Generic, ParamSpec, Self, TypeVar, Unpack, cast
+from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar, Unpack, cast
 
 from ._core import claims, keys, large, multi_key, prefixes, queues, worker
 from ._core import watch as watches
@@ -22,7 +22,7 @@ from ._core.operations import Operation
 from ._core.runtime import BlockReminder
 from ._core.steps import Flow, Plan, Upload
 from ._core.values import Duration, Entry, Event, Key
-from ._io.blocking import ClaimThread, Items, run
+from ._io.blocking import ClaimThread, Items, run, run_change, wait_for_changes
 from ._io.blocking_work import Work
 from ._io.connections import Pool
 from ._io.settings import Endpoints, Options, resolve
@@ -49,12 +49,12 @@ class Lock(claims.LockBase):
         return self._keeper.lost
 
     def _complete(self) -> None:
-        run(self._pool, claims.release(self._cluster, self._claim, check=True))
+        run_change(self._pool, claims.release(self._cluster, self._claim, check=True))
 
     def release(self) -> None:
         """Gives the lock or the job back before the end of its block."""
         try:
-            run(self._pool, claims.release(self._cluster, self._claim, check=False))
+            run_change(self._pool, claims.release(self._cluster, self._claim, check=False))
         finally:
             self._keeper.end()
 
@@ -64,7 +64,7 @@ class Job(Lock, claims.JobBase):
 
     def finish(self, writes: Iterable[Operation] = ()) -> None:
         """Deletes the job and applies `writes` in one step, or raises `LockLostError`."""
-        run(self._pool, claims.finish(self._cluster, self._claim, writes))
+        run_change(self._pool, claims.finish(self._cluster, self._claim, writes))
 
     def fail(
         self,
@@ -79,10 +79,10 @@ class Job(Lock, claims.JobBase):
         `final` makes it a dead letter now. `delay` or `at` name the time of its next attempt.
         """
         plan = claims.fail(self._cluster, self._claim, error, final=final, delay=delay, at=at)
-        return run(self._pool, plan)
+        return run_change(self._pool, plan)
 
     def _complete(self) -> None:
-        run(self._pool, claims.complete(self._cluster, self._claim))
+        run_change(self._pool, claims.complete(self._cluster, self._claim))
 
 
 class _Block(claims.ClaimContext, Generic[L]):
@@ -107,7 +107,8 @@ class _Block(claims.ClaimContext, Generic[L]):
                 self._held._complete()
             elif not self._held._claim.is_inherited:
                 client = self._client
-                run(client._pool, claims.fail_block(client._cluster, self._held._claim, error))
+                plan = claims.fail_block(client._cluster, self._held._claim, error)
+                run_change(client._pool, plan)
                 self._held.release()
             self._keeper.end()
         except BaseException:
@@ -182,6 +183,16 @@ def _call(
     return functools.wraps(plan)(method)
 
 
+def _change(
+    plan: Callable[Concatenate[Cluster, P], Plan[T]],
+) -> Callable[Concatenate["Client", P], T]:
+    def method(self: "Client", /, *args: P.args, **kwargs: P.kwargs) -> T:
+        steps = plan(self._cluster, *args, **kwargs)
+        return run_change(self._pool, steps, cast(Any, kwargs.get("timeout")))
+
+    return functools.wraps(plan)(method)
+
+
 def _iterator(
     flow: Callable[Concatenate[Cluster, P], Flow[T]],
 ) -> Callable[Concatenate["Client", P], Iterator[T]]:
@@ -203,7 +214,8 @@ def _upload(
         **kwargs: P.kwargs,
     ) -> T:
         with Source(source) as body:
-            return run(self._pool, plan(self._cluster, key, body, *args, **kwargs))
+            steps = plan(self._cluster, key, body, *args, **kwargs)
+            return run_change(self._pool, steps, cast(Any, kwargs.get("timeout")))
 
     return functools.wraps(plan)(method)
 
@@ -253,12 +265,16 @@ class Client:
 
     def __init__(self, endpoints: Endpoints = None, **options: Unpack[Options]):
         settings = resolve(endpoints, options)
-        self._cluster = Cluster(settings.urls, settings.timeout, settings.has_fixed_token)
+        self._cluster = Cluster(
+            settings.urls, settings.timeout, settings.has_fixed_token, settings.is_of_test
+        )
         self._pool = Pool(settings)
 
     def close(self) -> None:
-        """Closes all connections. Calls and watches raise, and locks are no longer renewed."""
+        """Lets each change that has begun end. Other calls raise, and no lock is renewed."""
+        self._cluster.is_closed = True
         self._pool.close()
+        wait_for_changes(self._pool)
 
     def __enter__(self) -> Self:
         return self
@@ -292,26 +308,26 @@ class Client:
         Work(self._pool, self._cluster, rules, function, Job).run()
 
     get = _call(keys.get)
-    put = _call(keys.put)
-    delete = _call(keys.delete)
-    increment = _call(keys.increment)
-    append = _call(keys.append)
-    touch = _call(keys.touch)
-    renew_group = _call(keys.renew_group)
-    delete_group = _call(keys.delete_group)
+    put = _change(keys.put)
+    delete = _change(keys.delete)
+    increment = _change(keys.increment)
+    append = _change(keys.append)
+    touch = _change(keys.touch)
+    renew_group = _change(keys.renew_group)
+    delete_group = _change(keys.delete_group)
     list = _iterator(keys.scan)
     count = _call(keys.count)
-    delete_prefix = _call(prefixes.delete_prefix)
-    batch = _call(multi_key.batch)
-    txn = _call(multi_key.txn)
-    update = _call(multi_key.update)
+    delete_prefix = _change(prefixes.delete_prefix)
+    batch = _change(multi_key.batch)
+    txn = _change(multi_key.txn)
+    update = _change(multi_key.update)
     watch = _stream(watches.watch, _events)
     lock = _claim(claims.acquire, Lock)
     holder = _call(claims.holder)
-    enqueue = _call(claims.enqueue)
+    enqueue = _change(claims.enqueue)
     take = _claim(claims.take, Job)
     queue = _call(queues.queue)
     jobs = _iterator(queues.jobs)
-    requeue = _call(queues.requeue)
+    requeue = _change(queues.requeue)
     upload = _upload(large.upload)
     download = _stream(large.download, _download)

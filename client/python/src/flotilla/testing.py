@@ -17,7 +17,7 @@ from typing import IO, Any, cast
 import pytest
 
 from ._client import Client
-from ._core.calls import TEST_SCOPE, Request, call
+from ._core.calls import TEST_SCOPE, Request, call, isolated_tests, temporary_urls
 from ._core.errors import NotDoneError
 from ._core.keys import groups_of_tests
 from ._core.runtime import monotonic, unique_name
@@ -74,6 +74,7 @@ def start_node(flags: Sequence[str] = ()) -> Iterator[TemporaryNode]:
         _inputs.add(stdin)
         try:
             if url := _address(stdout):
+                temporary_urls.add(url)
                 yield TemporaryNode(url)
         finally:
             # The pipe is closed already in a forked child, which must leave the node alone.
@@ -175,6 +176,16 @@ def _variables(node: TemporaryNode) -> Iterator[None]:
         yield
 
 
+@contextmanager
+def _isolation() -> Iterator[None]:
+    """Lets clients raise that would lead a test to another cluster without its knowledge."""
+    isolated_tests.append(None)
+    try:
+        yield
+    finally:
+        isolated_tests.pop()
+
+
 # pytest loads this module in every project. Version 6 has no stash, and lacks the quoted types.
 _early_nodes: "weakref.WeakKeyDictionary[pytest.Config, TemporaryNode]" = (
     weakref.WeakKeyDictionary()
@@ -200,6 +211,13 @@ def pytest_sessionstart(session: pytest.Session) -> None:
         raise pytest.UsageError("--flotilla needs its plugin earlier: add -p flotilla.testing")
 
 
+@pytest.hookimpl(hookwrapper=True)
+def pytest_runtest_protocol(item: pytest.Item) -> Iterator[None]:
+    """Covers the other fixtures of a test, too, such as one that deletes all keys."""
+    with _isolation() if "flotilla_node" in getattr(item, "fixturenames", ()) else ExitStack():
+        yield
+
+
 @pytest.fixture(scope="session")
 def flotilla_session_node(pytestconfig: "pytest.Config") -> Iterator[TemporaryNode]:
     """The node that all tests of this process share. Override this fixture to give it flags."""
@@ -210,7 +228,7 @@ def flotilla_session_node(pytestconfig: "pytest.Config") -> Iterator[TemporaryNo
 @pytest.fixture
 def flotilla_node(flotilla_session_node: TemporaryNode) -> Iterator[TemporaryNode]:
     """A node without keys and locks. During the test, clients without arguments connect to it."""
-    with _variables(flotilla_session_node):
+    with _variables(flotilla_session_node), _isolation():
         _empty(flotilla_session_node.url)
         yield flotilla_session_node
 

@@ -12,7 +12,7 @@ from urllib.parse import quote
 
 from .errors import Failure
 from .latches import Latches
-from .runtime import monotonic, rng, unique_name, warn
+from .runtime import monotonic, rng, unique_name
 from .session import Session
 from .steps import Answer, Plan, Send, Sleep, T, Upload
 from .values import Document, Duration, duration_text, key_bytes, seconds
@@ -39,6 +39,9 @@ _FULL_PAUSE_MAX = 8.0
 
 #: The fixtures set this variable to another value in each test. Its child processes inherit it.
 TEST_SCOPE = "FLOTILLA_TEST_SCOPE"
+#: The nodes that `start_node` has started, and the running tests that use the fixtures.
+temporary_urls: set[str] = set()
+isolated_tests: list[object] = []
 
 _forks: list[None] = []
 if hasattr(os, "register_at_fork"):
@@ -53,8 +56,16 @@ def this_process() -> tuple[int, int]:
 class Cluster:
     """The addresses of the nodes, and which of them is in use. Threads may share it."""
 
-    def __init__(self, urls: Sequence[str], timeout: Duration, has_fixed_token: bool = False):
+    def __init__(
+        self,
+        urls: Sequence[str],
+        timeout: Duration,
+        has_fixed_token: bool = False,
+        is_of_test: bool = False,
+    ):
         self.urls = tuple(urls)
+        self.is_closed = False
+        self._is_of_test = is_of_test
         self.has_fixed_token = has_fixed_token
         #: Whether a node or a proxy has ever answered, and whether a node has accepted the token.
         self.has_answered = False
@@ -78,6 +89,11 @@ class Cluster:
 
     def first(self) -> int:
         """Returns the node to ask first. The children of one process spread over the nodes."""
+        if isolated_tests and not (self._is_of_test or temporary_urls.issuperset(self.urls)):
+            raise RuntimeError(
+                f"this client would use {self.urls[0]} in place of the test's node: create it in "
+                "the test, or without arguments under `pytest --flotilla`"
+            )
         if self._process != this_process():
             self.current = rng.randrange(len(self.urls))
             self._process = this_process()
@@ -111,16 +127,22 @@ class Request:
     cleanup: bool = False
     #: Members of a node's answer. A success without them comes from somebody else.
     members: Collection[str] = ()
+    #: Whether a success is a value. Only its revision shows that it comes from a node.
+    is_value: bool = False
     #: Runs after an attempt whose outcome is unknown, with the time at which `wait` ends.
     #: Returns new parameters for the next attempt.
     after_loss: Callable[[float], Plan[Document]] | None = None
 
     def once(self, idempotency_key: str | None) -> "Request":
         """Returns this request as a write that is applied once, however often it is sent."""
-        if idempotency_key == "":
-            warn("an empty idempotency_key is ignored: a repetition of this call is applied again")
-        name = idempotency_key or unique_name()
+        name = checked_name(idempotency_key) or unique_name()
         return replace(self, idempotency_key=name, changes=True, final=FINAL_CODES)
+
+
+def checked_name(idempotency_key: str | None) -> str | None:
+    if idempotency_key == "":
+        raise ValueError("the idempotency_key must not be empty: omit it, or name the change")
+    return idempotency_key
 
 
 class Attempts:
@@ -373,9 +395,11 @@ def _unless_from_node(answer: Answer, request: Request, url: str) -> Failure | N
     if is_json and request.members:
         document = _document(answer) or {}
         is_json = all(name in document for name in request.members)
-    if is_value or is_json:
+    if is_value or (is_json and not request.is_value):
         return None
     message = f"the answer from {url} does not come from a Flotilla node"
+    if request.is_value:
+        message += ", or a proxy has removed its header Flotilla-Revision"
     return Failure("bad_answer", message, unknown=True)
 
 

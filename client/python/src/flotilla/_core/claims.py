@@ -11,7 +11,7 @@ from datetime import datetime
 from typing import Literal, cast
 
 from . import keys
-from .calls import Cluster, Request, call, combined, this_process
+from .calls import Cluster, Request, call, checked_name, combined, this_process
 from .delays import time_text
 from .errors import (
     FlotillaError,
@@ -267,7 +267,8 @@ def take(
     policy = Policy(attempts, backoff, failed)
     query = take_query(prefix, ttl, policy)
     # A repetition must be the same request, so it needs the same owner.
-    owner = f"python-{idempotency_key[:200]}" if idempotency_key else None
+    once = checked_name(idempotency_key)
+    owner = f"python-{once[:200]}" if once else None
     taker = TakeOwner(cluster, key_bytes(prefix), owner)
 
     def ask(_is_last: bool) -> Request:
@@ -597,7 +598,8 @@ def fail_block(cluster: Cluster, claim: Claim, error: object) -> Plan[None]:
 
 def holder(cluster: Cluster, name: Key, *, timeout: Duration | None = None) -> Plan[Holder | None]:
     """Returns who holds a lock, or None if it is free."""
-    answer = yield from call(cluster, Request("GET", "/v1/locks", {"key64": key64(name)}), timeout)
+    request = Request("GET", "/v1/locks", {"key64": key64(name)}, members=("holder",))
+    answer = yield from call(cluster, request, timeout)
     found = answer.json()["holder"]
     return Holder(found["owner"], int(found["token"]), value_of(found) or b"") if found else None
 
@@ -621,7 +623,7 @@ def enqueue(
     number = next(_job_numbers) % 1_000_000
     name = f"{time.time_ns() // 1_000_000:015d}-{number:06d}-{unique_name()[:8]}"
     # A generated idempotency key has the name of the job, so a repetition needs no further request.
-    once = idempotency_key or f"job:{name}"
+    once = checked_name(idempotency_key) or f"job:{name}"
     if generated := re.fullmatch(r"job:(\d{15}-.*)", once):
         key = key_text(prefix) + generated[1]
     else:
@@ -652,9 +654,12 @@ def _first_key(
     query = {"key64": key64(prefix), "name_only": "true"}
     request = Request("PUT", "/v1/queues", query, body=name.encode()).once(idempotency_key)
     try:
-        return key_of((yield from call(cluster, request, timeout)).json())
+        document = (yield from call(cluster, request, timeout)).json()
+        if not document.keys() & {"key", "key64"}:
+            raise OutcomeUnknownError("the answer does not come from a Flotilla node", "bad_answer")
+        return key_of(document)
     except FlotillaError as error:
         if error.code != "method_not_allowed":
             raise
-    warn("this cluster adds a job for each enqueue with the same idempotency key: upgrade it")
-    return key_text(prefix) + name
+    message = "this node cannot add a job only once: upgrade it, or omit the idempotency_key"
+    raise NotDoneError(message, "upgrade_pending")

@@ -1,4 +1,4 @@
-"""Parses the JSON of a value, and does not let a part of it disappear in silence."""
+"""Parses the JSON of a value, and does not let a part of it disappear."""
 
 import json
 import math
@@ -6,15 +6,11 @@ import sys
 from decimal import Decimal
 from typing import Any
 
-from .runtime import warn
-
 #: Programs write a float with up to this many digits. A number with more was never a float.
 _FLOAT_DIGITS = 17
 
 
 def parse(data: bytes, options: dict[str, Any]) -> Any:
-    losses: set[str] = set()
-
     def parse_float(text: str) -> float | Decimal:
         number = float(text)
         digits = text.lower().partition("e")[0].replace(".", "").strip("-0")
@@ -25,12 +21,18 @@ def parse(data: bytes, options: dict[str, Any]) -> Any:
             and text != repr(number)
             and Decimal(text) != Decimal(f"{number:.{len(digits) - 1}e}")
         ):
-            losses.add("a number is rounded: json(parse_float=decimal.Decimal) keeps its digits")
+            raise ValueError(
+                "a number has too many digits for a float: json(parse_float=decimal.Decimal) "
+                "keeps them, and json(parse_float=float) rounds it"
+            )
         return number
 
     def parse_object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
         if len(members := dict(pairs)) < len(pairs):
-            losses.add("a name comes twice: json(object_pairs_hook=list) keeps both members")
+            raise ValueError(
+                "a name comes twice: json(object_pairs_hook=list) keeps both members, and "
+                "json(object_pairs_hook=dict) the last one"
+            )
         return members
 
     hooks: dict[str, Any] = {"parse_float": parse_float}
@@ -38,7 +40,4 @@ def parse(data: bytes, options: dict[str, Any]) -> Any:
         hooks["parse_int"] = lambda text: -0.0 if text == "-0" else int(text)
     if "object_hook" not in options:
         hooks["object_pairs_hook"] = parse_object
-    value = json.loads(data, **hooks | options)
-    for loss in sorted(losses):
-        warn(loss)
-    return value
+    return json.loads(data, **hooks | options)

@@ -15,6 +15,7 @@ from .values import (
     Entry,
     Fence,
     Key,
+    ListConsistency,
     Ttl,
     Value,
     Written,
@@ -50,7 +51,7 @@ def get(
     `wait` is the time to wait for a key that does not exist yet, at most one minute.
     """
     query = {"key64": key64(key), "consistency": consistency_text(consistency)}
-    request = Request("GET", "/v1/kv", query, wait=seconds(wait))
+    request = Request("GET", "/v1/kv", query, wait=seconds(wait), is_value=True)
     try:
         answer = yield from call(cluster, request, timeout)
     except NotFoundError:
@@ -82,7 +83,8 @@ def put(
     query = {"key64": key64(key), "ttl": ttl_text(ttl), "at": time_text(at)}
     query["delay"] = None if delay is None else duration_text(delay)
     headers = {"content-type": type_of(value, content_type), **write_headers(if_revision, fence)}
-    request = Request("PUT", "/v1/kv", query, headers, value_bytes(value)).once(idempotency_key)
+    request = Request("PUT", "/v1/kv", query, headers, value_bytes(value), members=("revision",))
+    request = request.once(idempotency_key)
     return written_of((yield from put_keeping_delay(cluster, key, request, timeout)))
 
 
@@ -96,7 +98,8 @@ def delete(
     timeout: Duration | None = None,
 ) -> Plan[bool]:
     """Deletes a key, and returns whether it has existed."""
-    request = Request("DELETE", "/v1/kv", {"key64": key64(key)}, write_headers(if_revision, fence))
+    headers = write_headers(if_revision, fence)
+    request = Request("DELETE", "/v1/kv", {"key64": key64(key)}, headers, members=("deleted",))
     answer = yield from call(cluster, request.once(idempotency_key), timeout)
     return bool(answer.json()["deleted"])
 
@@ -114,7 +117,7 @@ def increment(
     """Adds to a counter, and returns its new value. A missing key counts as 0."""
     amount = integer_text("by", by)
     query = {"key64": key64(key), "op": "increment", "by": amount, "ttl": ttl_text(ttl)}
-    request = Request("POST", "/v1/kv", query, write_headers(None, fence))
+    request = Request("POST", "/v1/kv", query, write_headers(None, fence), members=("value",))
     answer = yield from call(cluster, request.once(idempotency_key), timeout)
     return int(answer.json()["value"])
 
@@ -131,7 +134,8 @@ def append(
 ) -> Plan[Written]:
     """Adds bytes to the end of a value."""
     query = {"key64": key64(key), "op": "append", "ttl": ttl_text(ttl)}
-    request = Request("POST", "/v1/kv", query, write_headers(None, fence), value_bytes(value))
+    headers = write_headers(None, fence)
+    request = Request("POST", "/v1/kv", query, headers, value_bytes(value), members=("revision",))
     answer = yield from call(cluster, request.once(idempotency_key), timeout)
     return written_of(answer.json())
 
@@ -147,7 +151,7 @@ def touch(
 ) -> Plan[bool]:
     """Starts the time to live of a key again, and returns whether the key exists."""
     query = {"key64": key64(key), "op": "touch", "ttl": ttl_text(ttl)}
-    request = Request("POST", "/v1/kv", query, write_headers(None, fence))
+    request = Request("POST", "/v1/kv", query, write_headers(None, fence), members=("revision",))
     try:
         yield from call(cluster, request.once(idempotency_key), timeout)
     except NotFoundError:
@@ -163,7 +167,7 @@ def renew_group(
     if TEST_SCOPE in os.environ:
         groups_of_tests.add(query["key64"])
     # A renewal with an idempotency key is refused when the kept answers fill their space.
-    request = Request("PUT", "/v1/ttl-groups", query, changes=True)
+    request = Request("PUT", "/v1/ttl-groups", query, changes=True, members=("created",))
     answer = yield from call(cluster, request, timeout)
     return bool(answer.json()["created"]) or answer.follows_loss
 
@@ -176,8 +180,8 @@ def delete_group(
     timeout: Duration | None = None,
 ) -> Plan[None]:
     """Deletes a TTL group with all its keys."""
-    request = Request("DELETE", "/v1/ttl-groups", {"key64": key64(name)}).once(idempotency_key)
-    yield from call(cluster, request, timeout)
+    request = Request("DELETE", "/v1/ttl-groups", {"key64": key64(name)}, members=("deleted",))
+    yield from call(cluster, request.once(idempotency_key), timeout)
 
 
 def scan(
@@ -190,12 +194,13 @@ def scan(
     reverse: bool = False,
     limit: int | None = None,
     page_size: int | None = None,
-    consistency: Consistency | None = None,
+    consistency: ListConsistency | None = None,
     timeout: Duration | None = None,
 ) -> Flow[Entry]:
     """Yields entries in byte order, from `start` to before `end`, and at most `limit` of them.
 
-    `timeout` is for each page.
+    `timeout` is for each page. With `consistency="snapshot"`, all pages show one moment, and a slow
+    loop may raise the code `snapshot_expired`.
     """
     if limit is not None and (not isinstance(limit, int) or limit < 1):
         raise ValueError("the limit must be a whole number of at least 1")
@@ -205,7 +210,7 @@ def scan(
         "end": end,
         "keys_only": "true" if keys_only else None,
         "reverse": "true" if reverse else None,
-        "consistency": consistency_text(consistency),
+        "consistency": consistency_text(consistency, ListConsistency),
     }
     pages = Pages(cluster, query, page_size, timeout, limit)
     while pages.has_more:
@@ -220,7 +225,7 @@ def count(
     *,
     start: str | None = None,
     end: str | None = None,
-    consistency: Consistency | None = None,
+    consistency: ListConsistency | None = None,
     timeout: Duration | None = None,
 ) -> Plan[int]:
     """Returns the number of keys that `list` would yield. `timeout` is for each request."""
@@ -229,11 +234,12 @@ def count(
         "start": start,
         "end": end,
         "count": "true",
-        "consistency": consistency_text(consistency),
+        "consistency": consistency_text(consistency, ListConsistency),
     }
     total = 0
     while True:
-        page = (yield from call(cluster, Request("GET", "/v1/kv", query), timeout)).json()
+        request = Request("GET", "/v1/kv", query, members=("count",))
+        page = (yield from call(cluster, request, timeout)).json()
         total += int(page["count"])
         if not page["more"]:
             return total

@@ -5,7 +5,7 @@ import hashlib
 from .calls import SILENCE_MIN, Attempts, Cluster, Request, failure_of, target
 from .delays import put_keeping_delay
 from .errors import Failure, NotDoneError, OutcomeUnknownError
-from .runtime import monotonic, warn
+from .runtime import monotonic
 from .steps import Answer, Emit, Flow, Plan, Read, Send, Upload
 from .values import (
     Duration,
@@ -39,22 +39,17 @@ def upload(
     """Stores a binary file, or an iterable of bytes. `timeout` limits the time without progress.
 
     After a failure, a file that can seek is sent again, three times at most in all. An iterator
-    without bytes may read from a used one: `allow_empty=False` refuses it, and by default it causes
-    a warning if it replaces a value.
+    without bytes may read from a used one: so it is refused unless `allow_empty` is set.
     """
-    source.refuses_empty = allow_empty is False
+    source.refuses_empty = not allow_empty
     query = {"key64": key64(key), "ttl": ttl_text(ttl)}
     headers = {"content-type": type_of(source, content_type), **write_headers(if_revision, fence)}
-    request = Request("PUT", "/v1/kv", query, headers, source).once(idempotency_key)
+    request = Request("PUT", "/v1/kv", query, headers, source, members=("revision",))
+    request = request.once(idempotency_key)
     document = yield from put_keeping_delay(cluster, key, request, timeout)
     if "large" in document and document["large"]["sha256"] != source.sha256:
         message = "the cluster has stored other bytes than those that were sent"
         raise OutcomeUnknownError(message, "digest_mismatch")
-    if source.may_be_used and allow_empty is None and not document["created"]:
-        warn(
-            "a source without bytes has replaced a value, and may have been read before: "
-            "set allow_empty to False to refuse such sources, or to True if they are meant"
-        )
     return written_of(document)
 
 

@@ -11,6 +11,7 @@ from .errors import Failure, FlotillaError, NotDoneError, OutcomeUnknownError
 from .latches import Latch
 from .operations import (
     Compare,
+    Delete,
     Get,
     Operation,
     Put,
@@ -170,7 +171,8 @@ def update(
 ) -> Plan[TxnResult]:
     """Reads keys at one moment, and applies the operations that `decide` returns for them.
 
-    `decide` gets an `Entry` or None for each key. It runs again if one of them has changed.
+    `decide` gets an `Entry` or None for each key. It runs again if one of them has changed. A `Put`
+    of such a key keeps its time to live, unless it has a `ttl`.
     """
     if isinstance(keys, str | bytes):
         raise TypeError("update takes a list of keys")
@@ -192,7 +194,7 @@ def update(
             if deadline - monotonic() < reserve:
                 break
             with latch.in_function():
-                writes = list(decide(*entries))
+                writes = _keeping_ttls(decide(*entries), reads, entries)
             contested = _contested(reads, writes)
             if latch.may_write(contested):
                 sent = monotonic()
@@ -222,6 +224,22 @@ def update(
     if not has_conflict:
         raise Failure("timeout", "reading the keys has left no time to write").error(False)
     raise NotDoneError("others have changed the keys in every attempt", "conflict")
+
+
+def _keeping_ttls(
+    writes: Iterable[Operation], reads: Sequence[Get], entries: Sequence[Result]
+) -> list[Operation]:
+    # A node refuses `keep` for a new key.
+    present = {key_bytes(read.key) for read, entry in zip(reads, entries, strict=True) if entry}
+    result: list[Operation] = []
+    for each in writes:
+        if isinstance(each, Delete):
+            present.discard(key_bytes(each.key))
+        if isinstance(each, Put) and each.ttl is None and key_bytes(each.key) in present:
+            result.append(replace(each, ttl="keep"))
+        else:
+            result.append(each)
+    return result
 
 
 def _contested(reads: Sequence[Get], writes: Sequence[Operation]) -> set[bytes]:
@@ -285,4 +303,4 @@ def _is_unchanged(compare: Compare) -> bool:
 
 
 def _post(path: str, body: Document, fence: Fence | None) -> Request:
-    return Request("POST", path, {}, write_headers(None, fence), body)
+    return Request("POST", path, {}, write_headers(None, fence), body, members=("results",))

@@ -64,7 +64,7 @@ class Pages:
         if self._left is not None and self._may_be_short and self._left < (size or _USUAL_PAGE):
             size = self._left
         query = {**self._query, "limit": size, "cursor": self._cursor}
-        request = Request("GET", "/v1/kv", query)
+        request = Request("GET", "/v1/kv", query, members=("items",))
         try:
             if self._cursor is None:
                 answer = yield from call(self._cluster, request, self._timeout)

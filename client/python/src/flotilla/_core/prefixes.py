@@ -3,7 +3,7 @@
 from dataclasses import replace
 from functools import partial
 
-from .calls import Cluster, Request, call, target
+from .calls import Cluster, Request, call, checked_name, target
 from .errors import Failure, FlotillaError, NotDoneError, OutcomeUnknownError
 from .multi_key import batch_request, run_batch
 from .operations import Delete
@@ -33,18 +33,18 @@ def delete_prefix(
         raise NotDoneError(message, "bad_request")
     deletion = _Deletion(cluster, prefix, fence, timeout)
     try:
-        if idempotency_key:
-            yield from deletion.once(page_size, idempotency_key)
+        if once := checked_name(idempotency_key):
+            yield from deletion.once(page_size, once)
         else:
             yield from deletion.by_names(page_size)
     except FlotillaError as error:
         if not deletion.has_begun:
             if isinstance(error, OutcomeUnknownError):
-                error.idempotency_key = idempotency_key or None
+                error.idempotency_key = idempotency_key
             raise
         message = f"only some keys are deleted: {error}"
         unknown = OutcomeUnknownError(message, error.code, error.problem)
-        unknown.idempotency_key = idempotency_key or None
+        unknown.idempotency_key = idempotency_key
         raise unknown from error
 
 
@@ -65,7 +65,8 @@ class _Deletion:
         headers = write_headers(None, self._fence)
         query: dict[str, str | int | None] = {"prefix": self._prefix, "limit": page_size}
         while True:
-            request = Request("DELETE", "/v1/kv", query, headers).once(idempotency_key)
+            request = Request("DELETE", "/v1/kv", query, headers, members=("more",))
+            request = request.once(idempotency_key)
             send = partial(call, self._cluster, request, self._timeout)
             page = (yield from after_limit(send) if self.has_begun else send()).json()
             if not page["more"]:

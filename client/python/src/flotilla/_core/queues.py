@@ -97,7 +97,7 @@ def requeue(
     if key is not None:
         body["key"] = key
     # All pages have one key, so that the whole call can be repeated with it.
-    request = Request("POST", "/v1/requeue").once(idempotency_key)
+    request = Request("POST", "/v1/requeue", members=("moved",)).once(idempotency_key)
     count = 0
     has_more = True
     try:

@@ -21,9 +21,7 @@ class Upload(Protocol):
 
     has_begun: bool
     is_complete: bool
-    #: Whether the source had no bytes, although it may be a new one around a used one.
-    may_be_used: bool
-    #: Whether such a source raises an error before anything is stored.
+    #: Whether a source without bytes raises an error, because it may wrap a used one.
     refuses_empty: bool
 
     @property

@@ -21,6 +21,8 @@ Duration: TypeAlias = timedelta | float
 #: Text goes to the node as it is: `keep`, `none`, `new:60s`, `group:NAME`.
 Ttl: TypeAlias = Duration | str
 Consistency: TypeAlias = Literal["linearizable", "lease", "session", "stale"]
+#: With `snapshot`, all pages of a list show one moment.
+ListConsistency: TypeAlias = Literal[Consistency, "snapshot"]
 Document: TypeAlias = Mapping[str, Any]
 
 
@@ -63,7 +65,7 @@ class Entry:
         return self.value.decode()
 
     def json(self, **options: Any) -> Any:
-        """Parses the value, with the options of `json.loads`. Warns if that loses something."""
+        """Parses the value, with the options of `json.loads`. Raises if that loses something."""
         return json_values.parse(self.value, options)
 
 
@@ -114,10 +116,10 @@ def duration_text(duration: Duration) -> str:
     return f"{math.ceil(round(result * 1000, 3))}ms"
 
 
-def consistency_text(consistency: Consistency | None) -> str | None:
-    if consistency is not None and consistency not in get_args(Consistency):
-        levels = "linearizable, lease, session or stale"
-        raise ValueError(f"the consistency is {levels}, not {consistency!r}")
+def consistency_text(consistency: str | None, allowed: object = Consistency) -> str | None:
+    *levels, last = get_args(allowed)
+    if consistency not in (None, *levels, last):
+        raise ValueError(f"the consistency is {', '.join(levels)} or {last}, not {consistency!r}")
     return consistency
 
 

@@ -250,7 +250,7 @@ class Worker:
                     logger.warning(text, claim.name, _loss(claim))
                 return
             except FlotillaError as error:
-                if self.is_stopped() or monotonic() > end:
+                if self.is_stopped() or self._cluster.is_closed or monotonic() > end:
                     text = "the job %r is done, but may run again: no node has confirmed it: %s"
                     logger.warning(text, claim.name, error)
                     return

@@ -157,15 +157,15 @@ class AsyncWork(Generic[J]):
                     await asyncio.wait([call])
             # An exit in a task of the function ends the event loop before the function raises it.
             if not call.cancelled() and isinstance(call.result()[1], SystemExit):
-                await self._driver.run(self._worker.settle(claim, *call.result()))
+                await self._driver.run_change(self._worker.settle(claim, *call.result()))
             raise
         if call.done():
-            await self._driver.run(self._worker.settle(claim, *call.result()))
+            await self._driver.run_change(self._worker.settle(claim, *call.result()))
             return
         report = self._worker.time_out(claim)
         job._lost.set()
         call.cancel()
-        await self._driver.run(report)
+        await self._driver.run_change(report)
         await asyncio.wait([call], timeout=_CLEAN_UP_SECONDS)
 
     async def _call(self, job: J, claim: Claim) -> _Ending:

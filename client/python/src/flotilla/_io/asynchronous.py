@@ -13,11 +13,12 @@ from .._core.calls import this_process
 from .._core.errors import Failure
 from .._core.runtime import monotonic
 from .._core.steps import Detach, Emit, Flow, Outcome, Plan, Read, Send, Step
+from .._core.values import Duration
 from .blocking import detach
 from .combining import PART_BYTES_MAX, Combiner
-from .connections import Pool
+from .connections import Change, Pool
 from .exchange import Exchange
-from .waits import SLICE_SECONDS, Pull, StoppedError, Wait, Waiting
+from .waits import POLL_SECONDS, SLICE_SECONDS, Pull, StoppedError, Wait, Waiting
 
 T = TypeVar("T")
 
@@ -144,9 +145,26 @@ class AsyncDriver:
         self.pool = pool
         self._local = threading.local()
 
-    async def run(self, plan: Plan[T], delay: CancelShield | None = None) -> T:
+    async def close(self) -> None:
+        try:
+            await asyncio.sleep(0)  # A new task may be about to begin its change.
+        finally:
+            self.pool.close()
+        while self.pool.has_changes():  # noqa: ASYNC110
+            await asyncio.sleep(POLL_SECONDS)
+
+    async def run_change(
+        self, plan: Plan[T], limit: Duration | None = None, delay: CancelShield | None = None
+    ) -> T:
+        """Like `run`, for a plan that changes something. `close` lets it end."""
+        with self.pool.change(limit) as change:
+            return await self.run(plan, delay, change)
+
+    async def run(
+        self, plan: Plan[T], delay: CancelShield | None = None, change: Change | None = None
+    ) -> T:
         """With `delay`, a cancellation only stops the plan, which can still give things back."""
-        exchange = Exchange(self.pool, delay.is_cancelled if delay else bool)
+        exchange = Exchange(self.pool, delay.is_cancelled if delay else bool, change)
         outcome: Outcome = None
         while True:
             try:

@@ -14,16 +14,29 @@ from .._core import claims
 from .._core.calls import Cluster, this_process
 from .._core.errors import FlotillaError, NotDoneError
 from .._core.steps import Detach, Emit, Flow, Outcome, Plan, Send, Step
+from .._core.values import Duration
 from .combining import Combiner
 from .connections import Pool
 from .exchange import Exchange
-from .waits import SLICE_SECONDS, Wait, Waiting, Wakeup, pass_signal, start_thread
+from .waits import POLL_SECONDS, SLICE_SECONDS, Wait, Waiting, Wakeup, pass_signal, start_thread
 
 T = TypeVar("T")
 
 
 def run(pool: Pool, plan: Plan[T], is_stopped: Callable[[], bool] = bool) -> T:
     return _run(Exchange(pool, is_stopped), plan, _sleep)
+
+
+def run_change(pool: Pool, plan: Plan[T], timeout: Duration | None = None) -> T:
+    """Like `run`, for a plan that changes something. `close` lets it end."""
+    with pool.change(timeout) as change:
+        return _run(Exchange(pool, change=change), plan, _sleep)
+
+
+def wait_for_changes(pool: Pool) -> None:
+    """A signal handler cannot wait for the change that it has interrupted, which goes on later."""
+    while pool.has_changes(except_of_thread=threading.get_ident()):
+        _sleep(POLL_SECONDS)
 
 
 def detach(pool: Pool, plan: Plan[None]) -> None:

@@ -15,7 +15,7 @@ from .._core.calls import Cluster, this_process
 from .._core.claims import Claim
 from .._core.outages import logger
 from .._core.worker import Worker
-from .blocking import ClaimThread, run
+from .blocking import ClaimThread, run, run_change
 from .connections import Pool
 from .waits import SLICE_SECONDS, start_thread
 
@@ -166,7 +166,7 @@ class Work(Generic[J]):
             return
         report = self._worker.time_out(claim)
         keeper.lost.set()
-        run(self._pool, report)
+        run_change(self._pool, report)
         self._abandoned.add(thread)
         if self._count_abandoned() > _ABANDONED_MAX:
             logger.error("more than %d functions of jobs hang; a slot waits", _ABANDONED_MAX)
@@ -195,4 +195,4 @@ class Work(Generic[J]):
         if claim.is_inherited and error is not None:
             raise error
         claim.check_process()
-        run(self._pool, self._worker.settle(claim, result, error))
+        run_change(self._pool, self._worker.settle(claim, result, error))

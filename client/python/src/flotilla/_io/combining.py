@@ -94,6 +94,8 @@ class Combiner:
         lane = node, urlsplit(step.url).path
         if len(self._calls) < 2 or monotonic() < self._alone_ends.get(lane, 0):
             return None
+        if exchange.must_stop():  # As the first call, it would stop the others, too.
+            return None
         # A token function may have another token for each thread or task.
         token = http.token_of(self._settings)
         if isinstance(token, Failure):

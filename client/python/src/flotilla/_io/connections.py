@@ -9,19 +9,24 @@ import _socket
 import contextlib
 import os
 import socket
+import threading
 import weakref
 from collections import deque
+from collections.abc import Iterator
 from typing import Any, NoReturn
 
 import h11
 
 from .._core.calls import this_process
 from .._core.runtime import monotonic
+from .._core.values import Duration, seconds
 from .settings import Settings
 from .waits import Wait, pass_signal
 
 _IDLE_MAX = 64
 _IDLE_SECONDS = 5.0
+#: Lets a change reach its own timeout before `close` gives it up.
+_STALL_MARGIN_SECONDS = 1.0
 
 #: A WeakSet runs Python code at each removal, where the exception of a signal would get lost.
 _connections: set["weakref.ref[Connection]"] = set()
@@ -77,6 +82,26 @@ class Connection:
             self.socket.detach()
 
 
+class Change:
+    """A call that changes something. `close` lets it end, unless it stalls for its whole timeout.
+
+    Only the program can stall it: in the source of an upload, or by stopping its event loop.
+    """
+
+    def __init__(self, timeout: float):
+        self.thread = threading.get_ident()
+        self._process = this_process()
+        self._timeout = timeout
+        self.advance()
+
+    def advance(self, pause: float = 0) -> None:
+        self._end = monotonic() + pause + self._timeout + _STALL_MARGIN_SECONDS
+
+    @property
+    def is_going_on(self) -> bool:
+        return monotonic() < self._end and self._process == this_process()
+
+
 class Pool:
     """The idle connections of a client, for each node."""
 
@@ -85,6 +110,7 @@ class Pool:
         self.is_closed = False
         #: The `Combiner` of the threads of each process.
         self.combiners: dict[object, Any] = {}
+        self._changes: set[Change] = set()
         self._idle: dict[str, deque[Connection]] = {}
         self._streams: set[weakref.ref[Connection]] = set()
 
@@ -93,6 +119,20 @@ class Pool:
             "a client of Flotilla cannot be pickled, nor can its locks and watches: create the "
             "client in the other process, or at the top level of a module"
         )
+
+    @contextlib.contextmanager
+    def change(self, timeout: Duration | None) -> Iterator[Change | None]:
+        """Encloses a change. Yields None if the client was closed before it."""
+        change = Change(seconds(self.settings.timeout if timeout is None else timeout))
+        try:
+            self._changes.add(change)
+            yield None if self.is_closed else change
+        finally:
+            self._changes.discard(change)
+
+    def has_changes(self, except_of_thread: int | None = None) -> bool:
+        changes = self._changes.copy()
+        return any(each.is_going_on and each.thread != except_of_thread for each in changes)
 
     def take(self, node: str) -> Connection | None:
         with contextlib.suppress(KeyError, IndexError):

@@ -18,7 +18,7 @@ from .._core.errors import Failure, NotDoneError
 from .._core.runtime import monotonic
 from .._core.steps import Answer, Outcome, Read, Send, Sleep
 from . import http
-from .connections import Connection, Pool
+from .connections import Change, Connection, Pool
 from .source import Source, SourceError
 from .waits import SLICE_SECONDS, StoppedError, Wait, Waiting, in_thread, pass_signal
 
@@ -34,10 +34,16 @@ _HTTP2_EXPECTED = (
 
 
 class Exchange:
-    """After `close` of the client, or once `is_stopped` says so, only cleanup requests are sent."""
+    """After `close` of the client, or once `is_stopped` says so, only cleanup requests are sent.
 
-    def __init__(self, pool: Pool, is_stopped: Callable[[], bool] = bool):
+    The steps of a `change` go on after `close`.
+    """
+
+    def __init__(
+        self, pool: Pool, is_stopped: Callable[[], bool] = bool, change: Change | None = None
+    ):
         self.pool = pool
+        self._change = change
         self._is_stopped = is_stopped
         self._process = this_process()
         self._stream: tuple[Send, Connection] | None = None
@@ -59,12 +65,13 @@ class Exchange:
     def perform(self, step: Send | Read | Sleep) -> Waiting[Outcome]:
         self.check_process()
         self._is_cleanup = not isinstance(step, Read) and step.cleanup
+        self._advance(step.seconds if isinstance(step, Sleep) else 0)
         if isinstance(step, Sleep):
             end = monotonic() + step.seconds
-            while (left := end - monotonic()) > 0 and not self._must_stop():
+            while (left := end - monotonic()) > 0 and not self.must_stop():
                 yield Wait(min(left, SLICE_SECONDS))
             return None
-        if self._must_stop():
+        if self.must_stop():
             return http.CLOSED
         if isinstance(step, Read):
             return (yield from self._read(step.seconds))
@@ -82,8 +89,13 @@ class Exchange:
         except StoppedError:
             return http.ABANDONED if self._has_sent else http.CLOSED
 
-    def _must_stop(self) -> bool:
-        return not self._is_cleanup and (self.pool.is_closed or self._is_stopped())
+    def must_stop(self) -> bool:
+        is_cut = self.pool.is_closed and not (self._change and self._change.is_going_on)
+        return not self._is_cleanup and (is_cut or self._is_stopped())
+
+    def _advance(self, pause: float = 0) -> None:
+        if self._change is not None:
+            self._change.advance(pause)
 
     def _read(self, seconds: float) -> Waiting[bytes | Failure | None]:
         assert self._stream is not None
@@ -95,7 +107,7 @@ class Exchange:
         except httpx.TimeoutException:
             return None
         except httpx.HTTPError as error:
-            return http.CLOSED if self._must_stop() else http.failure_of(step, error)
+            return http.CLOSED if self.must_stop() else http.failure_of(step, error)
         except StoppedError:
             return http.CLOSED
         return bytes(event.data) if isinstance(event, h11.Data) else http.ENDED
@@ -157,8 +169,8 @@ class Exchange:
                 yield from self._write(connection, encode(head))
                 # The time limit is for the node. A source may pause for as long as it likes.
                 readable = functools.partial(self._ready, is_write=False, silence=math.inf)
-                while (piece := (yield from body.next(readable, self._must_stop))) is not None:
-                    if self._must_stop():
+                while (piece := (yield from body.next(readable, self.must_stop))) is not None:
+                    if self.must_stop():
                         raise StoppedError
                     yield from self._write(connection, encode(h11.Data(piece)))
                     yield Wait(0)  # A fast upload must not keep an event loop to itself.
@@ -174,6 +186,7 @@ class Exchange:
     def _write(self, connection: Connection, data: bytes) -> Waiting[None]:
         left = memoryview(data)
         while left:
+            self._advance()
             send = functools.partial(connection.socket.send, left)
             sent = yield from self._attempt(connection, send, httpx.WriteError)
             if sent == 0:  # A full TLS socket of gevent says this, where others raise.
@@ -292,7 +305,7 @@ class Exchange:
         end = min(monotonic() + (silence or self._silence), self._deadline)
         # The last check follows the deadline, so a stalled program still gets its answer.
         while not Wait(0, descriptor, is_write).block():
-            if self._must_stop():
+            if self.must_stop():
                 raise StoppedError
             if (left := end - monotonic()) <= 0:
                 raise httpx.TimeoutException("timed out")

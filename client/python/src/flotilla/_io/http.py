@@ -98,11 +98,15 @@ def failure_of(step: Send, error: Exception) -> Failure:
     cause: BaseException | None = error
     while cause is not None and not unknown:
         if isinstance(cause, ssl.SSLError) and cause.errno == ssl.SSL_ERROR_SSL:
-            return Failure("tls", f"TLS with {node} has failed: {cause}")
+            is_plain = re.search("WRONG_VERSION|RECORD_LAYER|LENGTH_TOO_LONG", str(cause))
+            hint = "; if it has no TLS, write its address with http://" if is_plain else ""
+            return Failure("tls", f"TLS with {node} has failed: {cause}{hint}")
         cause = cause.__cause__ or cause.__context__
     is_reset = isinstance(error, httpx.ReadError | httpx.WriteError) and not step.stream
-    is_plain = node.startswith("http:") and (is_reset or "without sending a response" in str(error))
-    hint = "; if it uses TLS, give `ca` or an address with https://" if is_plain else ""
+    needs_tls = node.startswith("http:") and (
+        is_reset or "without sending a response" in str(error)
+    )
+    hint = "; if it uses TLS, give `ca` or an address with https://" if needs_tls else ""
     return Failure("unreachable", f"{node} cannot be reached: {error!r}{hint}", unknown)
 
 

@@ -15,6 +15,7 @@ from typing import TypeAlias, TypedDict
 
 import httpx
 
+from .._core.calls import TEST_SCOPE
 from .._core.runtime import monotonic
 from .._core.values import Duration
 from .variables import refuse_misspelled
@@ -24,6 +25,8 @@ _MEMBERS = ("endpoints", "token", "ca", "cert", "key")
 _BLANKS = " \t\n\v\f\r\xa0\ufeff"
 #: The TypeScript client has the same pattern. The group is the port.
 _URL = re.compile(r"""https?://(?:\[[^\]]+\]|[^\s"'/:@\[\]]+)(?::([0-9]+))?(?:/.*)?""", re.I)
+#: The TypeScript client has this pattern, too.
+_LOOPBACK = re.compile(r"(localhost|127(\.[0-9]+){3}|\[::1\])(:[0-9]+)?(/|$)", re.I)
 _PORT_MAX = 65_535
 #: Seconds for which a token file may be missing or empty while a program replaces it.
 _GAP_MAX = 10.0
@@ -53,6 +56,8 @@ class Settings:
     token: Callable[[], str] = field(repr=False)
     tls: ssl.SSLContext
     timeout: Duration
+    #: Whether a test or its fixtures have chosen the addresses.
+    is_of_test: bool = False
 
     @property
     def has_fixed_token(self) -> bool:
@@ -74,30 +79,26 @@ def resolve(endpoints: Endpoints, options: Options) -> Settings:
     given |= {name: os.fspath(path) for name, path in files.items() if path}
     chosen = options.get("context") or os.environ.get("FLOTILLA_CONTEXT")
     found = _saved(chosen, given.get("endpoints")) | given
-    addresses = _addresses(found["endpoints"] if "endpoints" in found else _local(), "ca" in found)
+    source = options.get("token") or found.get("token", "")
+    listed = found["endpoints"] if "endpoints" in found else _local()
+    addresses = _addresses(listed, "ca" in found, bool(source))
     urls = list(dict.fromkeys(map(_url, addresses)))
     if not urls:
         raise ValueError("a client needs the address of at least one node")
     has_tls = any(url.startswith("https:") for url in urls)
-    if any(files.values()) and not has_tls:
+    if any(files.values()) and any(url.startswith("http:") for url in urls):
         raise ValueError("ca, cert and key need addresses with https://")
     if any(files.values()) and ("cert" in found) != ("key" in found):
         raise ValueError("cert and key work only together")
     # Loading the authorities of the system is slow, and useless without TLS.
     tls = _tls(found) if has_tls else ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    token = _token(options.get("token") or found.get("token", ""))
-    return Settings(urls, token, tls, options["timeout"] if "timeout" in options else _timeout())
+    timeout = options["timeout"] if "timeout" in options else _timeout()
+    is_of_test = (TEST_SCOPE if endpoints is None else "PYTEST_CURRENT_TEST") in os.environ
+    return Settings(urls, _token(source), tls, timeout, is_of_test)
 
 
 def _saved(chosen: str | None, endpoints: str | None) -> dict[str, str]:
-    try:
-        current, contexts = _contexts()
-    except ValueError as error:
-        if chosen or endpoints is None or (usable := _usable_context()) is None:
-            raise
-        warnings.warn(f"{error}. A token or a certificate in it may be ignored.", stacklevel=4)
-        current = "usable"
-        contexts = {"usable": usable}
+    current, contexts = _contexts()
     name = chosen or current
     if name is None:
         return {}
@@ -108,7 +109,7 @@ def _saved(chosen: str | None, endpoints: str | None) -> dict[str, str]:
     # The token of the context in use belongs to its cluster. Other addresses must not get it.
     saved = contexts.get(name, {})
     own, asked = (
-        set(map(_plain_url, _addresses(each, "ca" in saved)))
+        set(map(_plain_url, _addresses(each, "ca" in saved, "token" in saved)))
         for each in (saved.get("endpoints", ""), endpoints)
     )
     return saved if asked <= own else {}
@@ -134,17 +135,6 @@ def _contexts() -> tuple[str | None, dict[str, dict[str, str]]]:
         raise ValueError(f"{path} is not a file of contexts: {error}") from None
 
 
-def _usable_context() -> dict[str, str] | None:
-    """Returns the right members of the context in use, or None if the file has no structure."""
-    try:
-        file = json.loads(_read(_contexts_path()))
-        context = file.get("contexts", {}).get(file.get("current")) or {}
-        members = {name: context.get(name) for name in _MEMBERS}
-    except (ValueError, AttributeError, TypeError):
-        return None
-    return {name: value for name, value in members.items() if value and isinstance(value, str)}
-
-
 def _object(pairs: object, names: tuple[str, ...] | None) -> dict[str, object]:
     if not isinstance(pairs, tuple):
         raise ValueError("expected a JSON object")
@@ -168,10 +158,14 @@ def _texts(members: dict[str, object]) -> dict[str, str]:
     return {name: text for name, text in texts.items() if text or name in kept}
 
 
-def _addresses(endpoints: str, has_ca: bool) -> list[str]:
+def _addresses(endpoints: str, has_ca: bool, has_token: bool) -> list[str]:
+    """Adds missing schemes. A token leaves this machine without TLS only after `http://`."""
+
+    def scheme_of(address: str) -> str:
+        return "https" if has_ca or (has_token and not _LOOPBACK.match(address)) else "http"
+
     addresses = filter(None, (each.strip(_BLANKS) for each in endpoints.split(",")))
-    scheme = "https" if has_ca else "http"
-    return [each if "://" in each else f"{scheme}://{each}" for each in addresses]
+    return [each if "://" in each else f"{scheme_of(each)}://{each}" for each in addresses]
 
 
 def _url(address: str) -> str:

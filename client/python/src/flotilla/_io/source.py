@@ -72,7 +72,7 @@ class Source:
         self._earlier = _uses.get(id(given), (None, None))[1]
         self._use = _Use(0)
         self._pieces: Any = None
-        self.may_be_used = self.refuses_empty = False
+        self.refuses_empty = False
         self._can_seek = isinstance(given, Iterable) and getattr(given, "seekable", bool)()
         #: Known only for a file that can seek to its end.
         self.size: int | None = None
@@ -196,10 +196,9 @@ class Source:
             # The earlier upload has used the source up.
             _remember(self._given, self._earlier)
             raise ValueError(_USED)
-        if piece is None and self._done == 0 and self.size is None:
-            self.may_be_used = type(self._given) not in _REPEATABLE
-            if self.may_be_used and self.refuses_empty:
-                raise ValueError("the source has no bytes, and allow_empty is False")
+        is_empty = piece is None and self._done == 0 and self.size is None
+        if is_empty and self.refuses_empty and type(self._given) not in _REPEATABLE:
+            raise ValueError("it has no bytes, and may have been read before: set allow_empty")
         self._done += len(piece or b"")
         self.is_complete = piece is None or self._done == self.size
         return None if piece is None else bytes(piece)

@@ -6,9 +6,9 @@ import inspect
 from collections.abc import Callable, Coroutine
 from typing import Any
 
-Call = Coroutine[Any, Any, Any]
+from .waits import POLL_SECONDS
 
-_POLL_SECONDS = 0.01
+Call = Coroutine[Any, Any, Any]
 
 
 class _RecordingMethod(functools.partial[Call]):
@@ -38,4 +38,4 @@ async def catch_up(calls: list[Call]) -> None:
         if inspect.getcoroutinestate(call) == inspect.CORO_CREATED:
             await call
         while inspect.getcoroutinestate(call) != inspect.CORO_CLOSED:  # noqa: ASYNC110
-            await asyncio.sleep(_POLL_SECONDS)
+            await asyncio.sleep(POLL_SECONDS)

@@ -16,6 +16,8 @@ T = TypeVar("T")
 
 #: No wait is longer. So `close` only sets a flag, which is safe in any thread and signal handler.
 SLICE_SECONDS = 0.2
+#: Interval at which a wait looks whether the calls of other threads or tasks have ended.
+POLL_SECONDS = 0.01
 
 
 class StoppedError(Exception):
