@@ -2,7 +2,6 @@
 import { FlotillaClient } from "./api/flotilla.ts";
 import { shareClass } from "./base/package-copies.ts";
 import { isEdge } from "./base/runtime.ts";
-import { warnOnce } from "./base/warnings.ts";
 import { checkClientOptions } from "./calls/shared/checks.ts";
 import { nodeTlsNames, withTls } from "./calls/shared/tls-option.ts";
 import { Caller, type FlotillaOptions } from "./connection/caller.ts";
@@ -21,7 +20,7 @@ export class Flotilla extends FlotillaClient {
 
   constructor(options: FlotillaOptions & { readonly tls?: TlsOptions }) {
     if (!isEdge && typeof globalThis.process?.getBuiltinModule !== "function") {
-      warnOnce("all calls will fail, because the client needs Node.js 20.16, 22.3 or a later one");
+      throw new Error("the client needs Node.js 20.16, 22.3 or a later one");
     }
     // A program that was bundled for Node.js may run in a Worker, whose `node:http` has no sockets.
     const checked = withTls(checkClientOptions(options), isEdge ? [] : nodeTlsNames);

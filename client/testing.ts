@@ -5,7 +5,7 @@ import type { Socket } from "node:net";
 import { dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { afterRealTime } from "./base/real-time.ts";
-import { warnOnce } from "./base/warnings.ts";
+import { checkOptions } from "./calls/shared/checks.ts";
 import { Flotilla } from "./index.ts";
 
 /** Options of `startNode`. */
@@ -43,10 +43,7 @@ const advice =
  * even by SIGKILL.
  */
 export async function startNode(options: StartNodeOptions = {}): Promise<TemporaryNode> {
-  const { flags = [], ...others } = options;
-  for (const name of Object.keys(others)) {
-    warnOnce(`startNode ignores the option "${name}"; use "flags"`);
-  }
+  const { flags = [] } = checkOptions("startNode", options);
   const command = new TemporaryCommand(flags);
   const url = await command.address();
   const client = new Flotilla({ endpoints: [url] });

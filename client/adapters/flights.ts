@@ -2,6 +2,7 @@
  * Keeps the order of calls that are not awaited, as a store in memory does. A flight is a batch of
  * calls for one key that are answered together.
  */
+import { keepOpenFor } from "../base/cancellation.ts";
 import { FlotillaError, NotDoneError } from "../base/errors.ts";
 import { now } from "../base/time.ts";
 
@@ -32,6 +33,7 @@ const waitMsMax = 5000;
  * and can share its requests, so a busy key builds up no queue.
  */
 export class Flights<Call, Result> {
+  readonly #client: object;
   readonly #run: FlightHandler<Call, Result>;
   /** The last flight of each key since the last call of `alone`. */
   readonly #last = new Map<string, Flight<Call, Result>>();
@@ -41,8 +43,9 @@ export class Flights<Call, Result> {
   #barrier: Promise<unknown> = Promise.resolve();
   #failure: FlotillaError | null = null;
 
-  /** At most `slots` flights run at the same time. */
-  constructor(run: FlightHandler<Call, Result>, slots = Infinity) {
+  /** At most `slots` flights run at the same time. `close` of the client waits for them. */
+  constructor(client: object, run: FlightHandler<Call, Result>, slots = Infinity) {
+    this.#client = client;
     this.#run = run;
     this.#freeSlots = slots;
   }
@@ -66,7 +69,7 @@ export class Flights<Call, Result> {
     const result = this.#after(this.settled(), work);
     this.#last.clear();
     this.#barrier = result.catch(() => {});
-    return result;
+    return keepOpenFor(this.#client, result);
   }
 
   #open(key: string, before: Promise<unknown>): PendingCall<Call, Result>[] {
@@ -85,6 +88,7 @@ export class Flights<Call, Result> {
       close();
       calls.forEach((each) => each.reject(error));
     });
+    void keepOpenFor(this.#client, flight.end);
     this.#last.set(key, flight);
     return calls;
   }

@@ -4,7 +4,6 @@ import type { FlotillaClient } from "../api/flotilla.ts";
 import { afterChange, FlotillaError } from "../base/errors.ts";
 import { milliseconds, type Duration } from "../base/time.ts";
 import type { Entry } from "../base/values.ts";
-import { warnOnce } from "../base/warnings.ts";
 import { CircuitBreaker } from "./circuit-breaker.ts";
 import {
   checkArguments,
@@ -63,10 +62,7 @@ export class KeyvFlotilla {
   readonly #client: Client;
   readonly #prefix: string;
   readonly #breaker: CircuitBreaker;
-  readonly #flights = new Flights<Call, Stored | null>(
-    (key, calls) => this.#run(key, calls),
-    keysMax,
-  );
+  readonly #flights: Flights<Call, Stored | null>;
   #isKeyv5 = false;
   #getsTimesOfDay = false;
   #hasKeyv = false;
@@ -82,6 +78,7 @@ export class KeyvFlotilla {
     }
     this.#client = client;
     this.#prefix = prefixOf(options, "cache/");
+    this.#flights = new Flights(client, (key, calls) => this.#run(key, calls), keysMax);
     this.#breaker = new CircuitBreaker(client, timeoutMs);
   }
 
@@ -292,9 +289,11 @@ export class KeyvFlotilla {
       .filter((name) => name === "" || key.startsWith(`${name}:`))
       .sort((a, b) => b.length - a.length);
     if (longest === undefined) {
-      warnOnce(`${ownStore}: the keys that do not begin with a namespace are shared`);
+      throw new TypeError(
+        `${ownStore}: a key that does not begin with a namespace would be shared`,
+      );
     }
-    return longest ?? this.namespace;
+    return longest;
   }
 
   #scopeOf(namespace: string | undefined): string {

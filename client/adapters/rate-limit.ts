@@ -68,7 +68,7 @@ export function rateLimitStore(
   checkArguments(client, ["get", "increment", "txn"], options);
   const prefix = prefixOf(options, "rate-limits/");
   const names = new Set<string>();
-  const flights = new Flights<Call, Count>((key, calls) => run(client, key, calls));
+  const flights = new Flights<Call, Count>(client, (key, calls) => run(client, key, calls));
   const breaker = new CircuitBreaker(client);
   return class Store implements RateLimitStore {
     readonly #settings: Settings;

@@ -5,7 +5,6 @@ import { afterChange, NotDoneError } from "../base/errors.ts";
 import { hasRounded, respell } from "../base/json-spelling.ts";
 import { after, milliseconds, type Duration } from "../base/time.ts";
 import type { Entry } from "../base/values.ts";
-import { warnOnce } from "../base/warnings.ts";
 import { Lifetimes, timeOf, type Cookie } from "./lifetimes.ts";
 import {
   checkArguments,
@@ -149,15 +148,18 @@ class Sessions {
   readonly #client: Client;
   readonly #prefix: string;
   readonly #ttlMs: number;
-  readonly #flights = new Flights<Call, string | null>((key, calls) => this.#runBatch(key, calls));
+  readonly #flights: Flights<Call, string | null>;
 
   constructor(client: Client, options: SessionStoreOptions) {
     checkArguments(client, ["get", "put", "cas", "delete"], options, ["prefix", "ttl"]);
     this.#client = client;
+    this.#flights = new Flights(client, (key, calls) => this.#runBatch(key, calls));
     this.#prefix = prefixOf(options, "sessions/");
     this.#ttlMs = milliseconds(options.ttl ?? "1d");
     if (this.#ttlMs === 0) {
-      warnOnce('with a "ttl" of 0, a session whose cookie has no expiry ends at once');
+      throw new RangeError(
+        'the "ttl" must be above 0, or a session without an expiry ends at once',
+      );
     }
   }
 

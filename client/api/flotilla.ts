@@ -1,4 +1,4 @@
-import { stoppable, stoppableBatches } from "../base/cancellation.ts";
+import { lendKeepOpen, stoppable, stoppableBatches } from "../base/cancellation.ts";
 import { badRequest, type FlotillaError } from "../base/errors.ts";
 import type {
   DeleteResult,
@@ -109,6 +109,7 @@ export class FlotillaClient implements AsyncDisposable {
 
   constructor(caller: Caller) {
     this.#caller = caller;
+    lendKeepOpen(this, caller);
     this.cluster = new ClusterAdmin(caller);
     this.namespaces = new NamespaceAdmin(caller);
     this.terraform = new TerraformStates(caller);
@@ -161,14 +162,18 @@ export class FlotillaClient implements AsyncDisposable {
     value: T | Value | StreamedValue,
     options: PutOptions = {},
   ): Promise<PutResult> {
-    return putValue(this.#caller, key, value as Value, checkOptions("put", options));
+    return this.#caller.keepOpenFor(
+      putValue(this.#caller, key, value as Value, checkOptions("put", options)),
+    );
   }
 
   /** Stores a value as JSON, also a string. A value that JSON cannot hold is a TypeError. */
   async putJson<T>(key: Key, value: T, given: PutOptions = {}): Promise<PutResult> {
     const options = checkOptions("putJson", given);
     const contentType = options.contentType ?? jsonType;
-    return putValue(this.#caller, key, jsonOf(value), { ...options, contentType });
+    return this.#caller.keepOpenFor(
+      putValue(this.#caller, key, jsonOf(value), { ...options, contentType }),
+    );
   }
 
   /**
@@ -182,7 +187,8 @@ export class FlotillaClient implements AsyncDisposable {
     given: PutOptions = {},
   ): Promise<CasResult> {
     const options = checkOptions("cas", given);
-    const stored = await orNull(replaceValue(this.#caller, key, revision, value, options));
+    const storing = replaceValue(this.#caller, key, revision, value, options);
+    const stored = await orNull(this.#caller.keepOpenFor(storing));
     if (stored === null) {
       return { swapped: false };
     }
@@ -193,7 +199,7 @@ export class FlotillaClient implements AsyncDisposable {
   /**
    * Replaces a value with the value that `change` computes from the current entry. If another
    * program changes the key in the meantime, calls `change` again with the new entry, unless
-   * the call has a `timeout` that is over.
+   * the call has a `timeout` that is over. The key keeps its time to live, unless `ttl` is set.
    */
   async update(
     key: Key,
@@ -203,12 +209,14 @@ export class FlotillaClient implements AsyncDisposable {
     const options = checkOptions("update", given);
     const { largeBytesMax } = options;
     const fixed = fixedKey(key);
-    return untilSwapped(this.#caller, fixed, options, {
-      read: () => this.get(fixed, { ...callOptionsOf(options), largeBytesMax }),
-      change,
-      swap: (entry, value) =>
-        this.cas(fixed, entry?.revision ?? null, ...replacementOf(entry, value, options)),
-    });
+    return this.#caller.keepOpenFor(
+      untilSwapped(this.#caller, fixed, options, {
+        read: () => this.get(fixed, { ...callOptionsOf(options), largeBytesMax }),
+        change,
+        swap: (entry, value) =>
+          this.cas(fixed, entry?.revision ?? null, ...replacementOf(entry, value, options)),
+      }),
+    );
   }
 
   /**
@@ -221,12 +229,14 @@ export class FlotillaClient implements AsyncDisposable {
     change: JsonChange<T>,
     options: UpdateJsonOptions = {},
   ): Promise<T> {
-    return updateJson(this.#caller, fixedKey(key), change, checkOptions("updateJson", options));
+    return this.#caller.keepOpenFor(
+      updateJson(this.#caller, fixedKey(key), change, checkOptions("updateJson", options)),
+    );
   }
 
   /** Deletes a key. Succeeds even if there is no such key. */
   async delete(key: Key, given: DeleteOptions = {}): Promise<DeleteResult> {
-    return deleteKey(this.#caller, key, checkOptions("delete", given));
+    return this.#caller.keepOpenFor(deleteKey(this.#caller, key, checkOptions("delete", given)));
   }
 
   /**
@@ -239,7 +249,7 @@ export class FlotillaClient implements AsyncDisposable {
     if (prefix === "") {
       throw badRequest("the prefix must not be empty, because that would delete all keys");
     }
-    return deletePrefix(this.#caller, prefix, options);
+    return this.#caller.keepOpenFor(deletePrefix(this.#caller, prefix, options));
   }
 
   /** Adds `by` (default 1) to a decimal number, and returns the sum. A missing key counts as 0. */
@@ -247,7 +257,7 @@ export class FlotillaClient implements AsyncDisposable {
     key: Key,
     given: KeyOptions & { readonly by?: number | bigint; readonly ttl?: Ttl } = {},
   ): Promise<bigint> {
-    return increment(this.#caller, key, checkOptions("increment", given));
+    return this.#caller.keepOpenFor(increment(this.#caller, key, checkOptions("increment", given)));
   }
 
   /** Adds text or bytes at the end of a value. */
@@ -256,12 +266,14 @@ export class FlotillaClient implements AsyncDisposable {
     value: string | Uint8Array,
     given: KeyOptions & { readonly ttl?: Ttl } = {},
   ): Promise<{ readonly revision: string }> {
-    return append(this.#caller, key, value, checkOptions("append", given));
+    return this.#caller.keepOpenFor(
+      append(this.#caller, key, value, checkOptions("append", given)),
+    );
   }
 
   /** Sets a new time to live. Returns false if there is no such key. */
   async touch(key: Key, ttl: Duration | "none", options: KeyOptions = {}): Promise<boolean> {
-    return touch(this.#caller, key, ttl, checkOptions("touch", options));
+    return this.#caller.keepOpenFor(touch(this.#caller, key, ttl, checkOptions("touch", options)));
   }
 
   /** Lists entries in the order of their keys. Reads them in pages, while the loop runs. */
@@ -303,7 +315,8 @@ export class FlotillaClient implements AsyncDisposable {
     body: (tx: OpenTransaction) => Result | Promise<Result>,
     options: TransactionOptions = {},
   ): Promise<Result> {
-    return new TransactionCall(this.#caller, body, checkOptions("transaction", options)).run();
+    const call = new TransactionCall(this.#caller, body, checkOptions("transaction", options));
+    return this.#caller.keepOpenFor(call.run());
   }
 
   /** Compares and writes several keys in one atomic step, with one request. */
@@ -317,7 +330,7 @@ export class FlotillaClient implements AsyncDisposable {
     const options = checkOptions("txn", given);
     checkTransaction(transaction);
     const json = wire.transactionJson(transaction);
-    const result = await runTransaction(this.#caller, json, options);
+    const result = await this.#caller.keepOpenFor(runTransaction(this.#caller, json, options));
     return result as unknown as TransactionResult<Success, Failure>;
   }
 
@@ -331,7 +344,7 @@ export class FlotillaClient implements AsyncDisposable {
   ): Promise<{ readonly [At in keyof Operations]: ResultsOf<Operations>[At] | FlotillaError }> {
     const options = checkOptions("batch", given);
     checkOperations("operations", operations);
-    const results = await runBatch(this.#caller, operations, options);
+    const results = await this.#caller.keepOpenFor(runBatch(this.#caller, operations, options));
     return results as Awaited<ReturnType<typeof this.batch<Operations>>>;
   }
 
@@ -371,7 +384,7 @@ export class FlotillaClient implements AsyncDisposable {
   ): Promise<string> {
     const options = checkOptions("enqueue", given);
     checkQueue(prefix);
-    return enqueue(this.#caller, prefix, value, options);
+    return this.#caller.keepOpenFor(enqueue(this.#caller, prefix, value, options));
   }
 
   /**
@@ -430,15 +443,15 @@ export class FlotillaClient implements AsyncDisposable {
     if ("key" in checked) {
       checkName("the key of the job", checked.key);
     }
-    return requeue(this.#caller, from, to, checked);
+    return this.#caller.keepOpenFor(requeue(this.#caller, from, to, checked));
   }
 
   /**
    * Stores a key that exists as long as this program runs: for lists of services, machines or
    * people that are present. Delete it with `end`, or use `await using`.
    */
-  announce(key: string, value: Value, ttl: Duration = "15s"): Promise<Announcement> {
-    return announce(this.#caller, key, value, ttl, () => this.delete(key));
+  async announce(key: string, value: Value, ttl: Duration = "15s"): Promise<Announcement> {
+    return this.#caller.keepOpenFor(announce(this.#caller, key, value, ttl));
   }
 
   /**
@@ -447,12 +460,12 @@ export class FlotillaClient implements AsyncDisposable {
    * this machine was asleep, or if a key that `store` has written with this client was deleted. The
    * name and the keys must have the same `{tag}`.
    */
-  announceAll(
+  async announceAll(
     name: string,
     ttl: Duration,
     store: (ttl: GroupTtl) => Promise<void>,
   ): Promise<Announcement> {
-    return announceAll(this.#caller, name, ttl, store);
+    return this.#caller.keepOpenFor(announceAll(this.#caller, name, ttl, store));
   }
 
   /** Returns the program that holds a lock or leads an election, or null if there is none. */
@@ -506,12 +519,12 @@ export class FlotillaClient implements AsyncDisposable {
    */
   async applyRecovery(planId: string, options: RecoveryOptions = {}): Promise<RecoveryResult> {
     checkOptions("applyRecovery", options);
-    return applyRecovery(this.#caller, planId, options);
+    return this.#caller.keepOpenFor(applyRecovery(this.#caller, planId, options));
   }
 
   /**
-   * Ends all calls and watches, and closes the connections. Locks that are still held expire after
-   * their time to live.
+   * Lets each change that has begun end, within its timeout. Then ends all other calls and watches,
+   * and closes the connections. Locks that are still held expire after their time to live.
    */
   async close(): Promise<void> {
     await this.#caller.close();

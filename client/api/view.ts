@@ -1,5 +1,5 @@
 import { changedKey } from "../base/binary-keys.ts";
-import { interruptible, stoppable } from "../base/cancellation.ts";
+import { interruptible, lendKeepOpen, stoppable } from "../base/cancellation.ts";
 import type { FlotillaError } from "../base/errors.ts";
 import type {
   Comparison,
@@ -66,6 +66,7 @@ export class PrefixView {
         `the view "${prefix}" would include the keys of "${prefix}0": end it with a separator, as in "${prefix}/"`,
       );
     }
+    lendKeepOpen(this, caller);
     this.#client = client;
     this.#caller = caller;
     this.#scope = new PrefixScope(prefix);
@@ -195,12 +196,9 @@ export class PrefixView {
     body: (tx: OpenTransaction) => Result | Promise<Result>,
     given: calls.TransactionOptions = {},
   ): Promise<Result> {
-    return new TransactionCall(
-      this.#caller,
-      body,
-      this.#options("transaction", given),
-      this.#scope,
-    ).run();
+    const options = this.#options("transaction", given);
+    const call = new TransactionCall(this.#caller, body, options, this.#scope);
+    return this.#caller.keepOpenFor(call.run());
   }
 
   async txn<

@@ -86,3 +86,21 @@ export async function pause(ms: number, signals: readonly AbortSignal[]): Promis
   await sleep(ms, time.signal);
   time.end();
 }
+
+/** The part of a client that makes `close` wait for a change; see `Caller.keepOpenFor`. */
+interface KeepsOpen {
+  keepOpenFor<Result>(change: Promise<Result>): Promise<Result>;
+}
+
+/** A hidden member of clients and views. All copies of the package can read it. */
+const keeperMember = Symbol.for("flotilla.keepsOpen");
+
+/** Lets the adapters of a client or a view call `keepOpenFor`. */
+export function lendKeepOpen(client: object, keeper: KeepsOpen): void {
+  Object.defineProperty(client, keeperMember, { value: keeper });
+}
+
+/** Makes `close` of a client wait for work that has not called the client yet. */
+export function keepOpenFor<Result>(client: object, work: Promise<Result>): Promise<Result> {
+  return (Reflect.get(client, keeperMember) as KeepsOpen | undefined)?.keepOpenFor(work) ?? work;
+}

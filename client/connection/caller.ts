@@ -7,7 +7,16 @@ import {
   OutcomeUnknownError,
   type FailureDetails,
 } from "../base/errors.ts";
-import { milliseconds, now, type Duration } from "../base/time.ts";
+import { isEdge } from "../base/runtime.ts";
+import {
+  after,
+  milliseconds,
+  now,
+  onAbort,
+  unlessAborted,
+  type Duration,
+  type Timer,
+} from "../base/time.ts";
 import { Backoff } from "./backoff.ts";
 import { Cohorts, type Cohort } from "./cohort.ts";
 import { ClusterTransport } from "./cluster-transport.ts";
@@ -109,6 +118,8 @@ export interface ApiRequest {
    * never want it. So the request has one attempt, whose failure says nothing about the node.
    */
   readonly isAhead?: boolean;
+  /** Whether a successful answer is a value. Only its revision shows that it comes from a node. */
+  readonly isValue?: boolean;
   /** Returns whether a successful answer counts as the error `starting`. */
   readonly isTooEarly?: (body: Uint8Array) => boolean;
   /** Runs after each attempt whose outcome is unknown. Resolves to the request for the next one. */
@@ -232,10 +243,46 @@ export class Caller {
     return milliseconds(this.#timeout);
   }
 
-  /** Ends all calls and closes all connections. */
+  /** Lets the changes in progress end. Then ends all calls, and closes all connections. */
   async close(): Promise<void> {
     await this.#cohorts.close(new NotDoneError(closed));
     this.transport.close();
+  }
+
+  /**
+   * Keeps the client open until a change has ended, with all its further requests. Every method
+   * that changes something must call this before it first awaits.
+   */
+  keepOpenFor<Result>(change: Promise<Result>): Promise<Result> {
+    const { cohort } = this;
+    const forget = (): boolean => cohort.changes.delete(change);
+    cohort.changes.add(change);
+    void change.then(forget, forget);
+    return change;
+  }
+
+  /**
+   * Waits for code of the program within a change, such as the source of an upload. That has no
+   * time limit, so `close` gives it the timeout of the call.
+   */
+  async waitForProgram<Result>(work: Promise<Result>, options: CallOptions = {}): Promise<Result> {
+    const { draining } = this.cohort;
+    const timeoutMs = milliseconds(options.timeout ?? this.#timeout);
+    const stuck = new AbortController();
+    let timer: Timer | undefined;
+    const startTimer = (): void => {
+      timer = after(timeoutMs, () => stuck.abort(new NotDoneError(closed)));
+    };
+    const forget = onAbort(draining, startTimer);
+    if (draining.aborted) {
+      startTimer();
+    }
+    try {
+      return await unlessAborted(work, [...signalsOf(this, options), stuck.signal]);
+    } finally {
+      timer?.cancel();
+      forget();
+    }
   }
 
   /** Makes `close` wait for `work`, which must end soon after `closing` is aborted. */
@@ -429,7 +476,7 @@ export class Caller {
         return this.#recordRefusal(endpoint, notJoined(url));
       }
       if (answer.status < 300) {
-        return this.#unlessForeign(endpoint, answer);
+        return this.#unlessForeign(endpoint, request, answer);
       }
       const failed = this.#recordRefusal(endpoint, failureOf(url, answer, answer.body));
       return await this.credentials.retryIfRenewed(failed, identity, signals, how.deadlineMs);
@@ -449,10 +496,11 @@ export class Caller {
 
   #unlessForeign(
     endpoint: Endpoint,
+    { isValue }: ApiRequest,
     answer: Pick<ApiAnswer, "body" | "header">,
   ): ApiAnswer | FailedAttempt {
     const { url } = endpoint;
-    const page = foreignPage(url, answer);
+    const page = foreignPage(url, answer, isValue);
     if (page !== null) {
       return this.#recordRefusal(endpoint, page);
     }
@@ -518,10 +566,12 @@ function limitMsOf({ waitMs = 0, attemptMs = attemptMsMin }: ApiRequest, attempt
 /**
  * Returns whether an attempt stays open after its time limit. The next one may then arrive after
  * the call has ended. That is harmless with an idempotency key, and for renewals and releases.
+ * An edge runtime allows only six open requests, so those attempts would block the next ones.
  */
 function mayStayOpen(request: ApiRequest): boolean {
   const isHarmless = request.kind === "write" || request.priority !== undefined;
-  return isHarmless && mayChange(request) && !request.waitMs && request.afterLoss === undefined;
+  const isShort = !request.waitMs && request.afterLoss === undefined;
+  return !isEdge && isHarmless && isShort && mayChange(request);
 }
 
 /** A repeated request waits only for the rest of its time. Otherwise, the call would time out. */

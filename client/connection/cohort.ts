@@ -1,10 +1,11 @@
 import { isEdge } from "../base/runtime.ts";
-import { limit, unlessAborted } from "../base/time.ts";
+import { limit, soon, unlessAborted } from "../base/time.ts";
 import { Combiner } from "./combining/combiner.ts";
 import { NodeLimiters } from "./combining/limiter.ts";
 import type { Transport } from "./transport/transport.ts";
 
-/** Time for which `close` waits in an edge runtime, where the work may have vanished. */
+/** Times for which `close` waits in an edge runtime, where changes and other work may vanish. */
+const edgeDrainMsMax = 10_000;
 const edgeCloseMsMax = 5000;
 /** Number of new cohorts after which the references to collected ones are dropped. */
 const sweepInterval = 256;
@@ -19,8 +20,11 @@ const cohortsBySignal = new WeakMap<AbortSignal, Cohort>();
 export class Cohort {
   readonly limiters = new NodeLimiters();
   readonly combiner: Combiner;
-  /** Work that `close` waits for. */
+  /** The changes in progress. `close` lets them end before it ends anything else. */
+  readonly changes = new Set<Promise<unknown>>();
+  /** Work that `close` waits for after it has ended the calls. */
   readonly unfinished = new Set<Promise<unknown>>();
+  readonly #draining = new AbortController();
   readonly #closing = new AbortController();
 
   constructor(transport: Transport) {
@@ -31,6 +35,17 @@ export class Cohort {
   /** Aborted when the client is closed. */
   get closing(): AbortSignal {
     return this.#closing.signal;
+  }
+
+  /** Aborted when `close` begins to wait for the changes. */
+  get draining(): AbortSignal {
+    return this.#draining.signal;
+  }
+
+  /** Resolves when the changes that are in progress now have ended. */
+  async drain(): Promise<void> {
+    this.#draining.abort();
+    await Promise.allSettled(this.changes);
   }
 
   /** Ends the calls, and resolves when their unfinished work has ended. */
@@ -61,13 +76,19 @@ export class Cohorts {
     return (this.#current ??= this.#open());
   }
 
-  /** Ends the calls of all cohorts, and those that begin later. */
+  /** Lets the changes of all cohorts end. Then ends all calls, and those that begin later. */
   async close(reason: Error): Promise<void> {
+    // A library such as Keyv awaits steps of its own before it passes a change on.
+    await new Promise<void>(soon);
+    await this.#forAll((cohort) => cohort.drain(), edgeDrainMsMax);
     this.#closeReason ??= reason;
+    await this.#forAll((cohort) => cohort.close(reason), edgeCloseMsMax);
+  }
+
+  async #forAll(step: (cohort: Cohort) => Promise<void>, edgeMsMax: number): Promise<void> {
     const cohorts = [this.current, ...[...this.#earlier].flatMap((each) => each.deref() ?? [])];
-    const closed = Promise.all(cohorts.map((cohort) => cohort.close(reason)));
-    const time = limit(isEdge ? edgeCloseMsMax : Infinity, []);
-    await unlessAborted(closed, [time.signal]).catch(() => {});
+    const time = limit(isEdge ? edgeMsMax : Infinity, []);
+    await unlessAborted(Promise.all(cohorts.map(step)), [time.signal]).catch(() => {});
     time.end();
   }
 

@@ -112,15 +112,24 @@ function retryAfterMsOf(problem: Document | null, header: string): number {
   return named.find((ms): ms is number => Number.isFinite(ms) && Number(ms) >= 0) ?? 0;
 }
 
-/** Describes a successful answer that is the page of a web server. Null for any other answer. */
-export function foreignPage(url: string, answer: Pick<HttpAnswer, "header">): FailedAttempt | null {
+/**
+ * Describes a successful answer that is the page of a web server, or that should be a value and has
+ * no revision. Null for any other answer.
+ */
+export function foreignPage(
+  url: string,
+  answer: Pick<HttpAnswer, "header">,
+  isValue = false,
+): FailedAttempt | null {
   const isPage = answer.header("content-type")?.startsWith("text/html") === true;
   // A value can be a page, too.
-  if (!isPage || answer.header("flotilla-revision") !== null) {
+  if (!(isPage || isValue) || answer.header("flotilla-revision") !== null) {
     return null;
   }
   const { code, message } = foreignAnswer(url);
-  return { applied: "unknown", isRetryable: false, retryAfterMs: 0, failure: { code, message } };
+  const advice = isValue ? ", or a proxy has removed its header Flotilla-Revision" : "";
+  const failure = { code, message: message + advice };
+  return { applied: "unknown", isRetryable: false, retryAfterMs: 0, failure };
 }
 
 /** Explains an answer that does not come from a node. */

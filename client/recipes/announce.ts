@@ -1,12 +1,12 @@
-import { afterChange, hasCode, nullOn } from "../base/errors.ts";
+import { afterChange, hasCode } from "../base/errors.ts";
 import { after, milliseconds, now, onAbort, type Duration, type Timer } from "../base/time.ts";
 import { encodeValue, keyBytes, type Value } from "../base/values.ts";
 import { recordGroupKeys } from "../calls/keys/group-keys.ts";
 import { putValue } from "../calls/keys/put.ts";
-import { touch } from "../calls/keys/write.ts";
+import { deleteKey, touch } from "../calls/keys/write.ts";
 import { isStreamed } from "../calls/large/source.ts";
 import { peekEntry } from "../calls/shared/read.ts";
-import type { Caller } from "../connection/caller.ts";
+import type { ApiRequest, Caller } from "../connection/caller.ts";
 import { groupPath, parseDocument, ttlText } from "../connection/http/wire.ts";
 import { ErrorReporter } from "../connection/transient-errors.ts";
 
@@ -15,9 +15,9 @@ interface KeepAlive {
   /** The key, or the name of the group. */
   readonly name: string;
   readonly ttlMs: number;
-  /** Aborted when the client is closed. */
-  readonly closing: AbortSignal;
+  readonly caller: Caller;
   readonly renew: () => Promise<unknown>;
+  /** Works also after the client was closed. */
   readonly remove: () => Promise<unknown>;
 }
 
@@ -31,7 +31,7 @@ export class Announcement implements AsyncDisposable {
   readonly #forget: () => void;
   #timer: Timer;
   #renewing: Promise<unknown> = Promise.resolve();
-  #isEnded = false;
+  #ending: Promise<void> | null = null;
   #aliveUntilMs: number;
 
   /**
@@ -43,30 +43,30 @@ export class Announcement implements AsyncDisposable {
     this.#errorReporter = new ErrorReporter(`the announcement of ${keepAlive.name}`);
     this.#aliveUntilMs = now() + keepAlive.ttlMs;
     this.#timer = this.#renewLater();
-    this.#forget = onAbort(keepAlive.closing, () => this.#timer.cancel());
+    this.#forget = onAbort(keepAlive.caller.closing, () => this.#timer.cancel());
   }
 
   /** False after `end`, and while the keys may have expired because no renewal has succeeded. */
   get isAlive(): boolean {
-    return !this.#isEnded && now() < this.#aliveUntilMs;
+    return this.#ending === null && now() < this.#aliveUntilMs;
   }
 
-  /**
-   * Deletes the keys. If the client is already closed, the keys expire after their time to live.
-   */
+  /** Deletes the keys, also if the client is closed. */
   async end(): Promise<void> {
-    if (!this.#isEnded) {
-      this.#isEnded = true;
-      this.#timer.cancel();
-      this.#forget();
-      // Wait for a running renewal. Otherwise, it could store the keys again after their deletion.
-      await this.#renewing;
-      await this.#keepAlive.remove().catch(nullOn("closed"));
-    }
+    this.#ending ??= this.#keepAlive.caller.keepOpenFor(this.#remove());
+    await this.#ending;
   }
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.end();
+  }
+
+  async #remove(): Promise<void> {
+    this.#timer.cancel();
+    this.#forget();
+    // Wait for a running renewal. Otherwise, it could store the keys again after their deletion.
+    await this.#renewing;
+    await this.#keepAlive.remove();
   }
 
   #renewLater(): Timer {
@@ -86,7 +86,7 @@ export class Announcement implements AsyncDisposable {
       }
       this.#errorReporter.report(error);
     }
-    if (!this.#isEnded && !this.#keepAlive.closing.aborted) {
+    if (this.#ending === null && !this.#keepAlive.caller.closing.aborted) {
       this.#timer = this.#renewLater();
     }
   }
@@ -98,7 +98,6 @@ export async function announce(
   key: string,
   value: Value,
   ttl: Duration,
-  remove: KeepAlive["remove"],
 ): Promise<Announcement> {
   const ttlMs = milliseconds(ttl);
   // A renewal stores the value of this call again, even if the program has changed it.
@@ -110,14 +109,14 @@ export async function announce(
   return new Announcement({
     name: key,
     ttlMs,
-    closing: caller.closing,
+    caller,
     renew: async () => {
       // The key may have expired, for example while this machine was asleep.
       if (!(await touch(caller, key, ttlMs, { timeout: ttlMs }, urgent))) {
         await store();
       }
     },
-    remove,
+    remove: () => deleteKey(caller, key, {}, { priority: "clean-up", combine: undefined }),
   });
 }
 
@@ -132,12 +131,12 @@ export async function announceAll(
   store: (ttl: GroupTtl) => Promise<void>,
 ): Promise<Announcement> {
   const ttlMs = milliseconds(ttl);
-  const send = async (method: "PUT" | "DELETE", timeout: Duration) => {
+  const send = async (method: "PUT" | "DELETE", priority: ApiRequest["priority"]) => {
     const path = groupPath(group, method === "PUT" ? { ttl: ttlText(ttlMs) } : {});
     // A renewal with an idempotency key is refused when the kept answers fill their space.
     const kind = method === "PUT" ? "repeatable" : "write";
     const request = { method, path, kind, key: keyBytes(group) } as const;
-    return caller.call({ ...request, priority: "urgent" }, { timeout });
+    return caller.call({ ...request, priority }, { timeout: ttlMs });
   };
   /** Earliest time at which the group can expire. */
   let aliveUntilMs = -Infinity;
@@ -145,7 +144,7 @@ export async function announceAll(
   const renew = async (): Promise<void> => {
     await caller.endpoints.discover();
     const sentMs = now();
-    const { created } = parseDocument((await send("PUT", ttlMs)).body);
+    const { created } = parseDocument((await send("PUT", "urgent")).body);
     const present = created === true ? [] : await notGone(caller, keys, ttlMs / 3);
     // After `aliveUntilMs`, the group may be new even if `created` is false: an earlier attempt may
     // have created it, and its answer was lost.
@@ -153,17 +152,19 @@ export async function announceAll(
       // If `store` fails, the next renewal calls it again.
       aliveUntilMs = -Infinity;
       const groupTtl = `group:${group}` as const;
-      const written = await recordGroupKeys(caller, groupTtl, () => store(groupTtl));
+      const written = await recordGroupKeys(caller, groupTtl, () =>
+        caller.waitForProgram(Promise.resolve(store(groupTtl))),
+      );
       // `store` may write only the missing keys, and may delete one that it has written.
       const distinct = new Map([...present, ...written].map((key) => [key.join(), key]));
       keys = await notGone(caller, [...distinct.values()], ttlMs / 3);
     }
     aliveUntilMs = sentMs + ttlMs;
   };
-  const remove = (): Promise<unknown> => send("DELETE", ttlMs);
-  const keepAlive = { name: group, ttlMs, closing: caller.closing, renew, remove };
+  const remove = (): Promise<unknown> => send("DELETE", "clean-up");
+  const keepAlive = { name: group, ttlMs, caller, renew, remove };
   // An earlier run of this program may have left the group behind. Delete its old keys.
-  await keepAlive.remove();
+  await send("DELETE", "urgent");
   await renew().catch((error: unknown) => Promise.reject(afterChange(error)));
   return new Announcement(keepAlive);
 }

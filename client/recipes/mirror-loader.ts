@@ -8,7 +8,7 @@ import type { Caller } from "../connection/caller.ts";
 
 /**
  * Loads the large values of a mirror, within one limit for all of them. If a value is gone, it
- * takes the key's current entry, and ignores the events that lead up to that one.
+ * takes the key's current large value, and ignores the events that lead up to that one.
  */
 export class MirrorLoader {
   readonly #caller: Caller;
@@ -62,8 +62,12 @@ export class MirrorLoader {
       if (newer === false || newer?.revision === entry.revision) {
         break;
       }
+      if (newer?.large === undefined) {
+        // This change may be part of a transaction, so it must wait for its event.
+        return undefined;
+      }
       entry = newer;
-      this.#ahead.set(key, BigInt(newer?.revision ?? revision));
+      this.#ahead.set(key, BigInt(newer.revision));
     }
     return entry;
   }

@@ -4,9 +4,8 @@ import { NotDoneError } from "../base/errors.ts";
 import type { PrefixScope } from "../base/prefix-scope.ts";
 import { isEdge } from "../base/runtime.ts";
 import { now, sleep } from "../base/time.ts";
-import { warnOnce } from "../base/warnings.ts";
 import { decodeUtf8, keyBytes, type Entry, type Key } from "../base/values.ts";
-import { watch } from "../calls/keys/watch.ts";
+import { watch, type EntryMarks } from "../calls/keys/watch.ts";
 import type { MirrorOptions } from "../calls/shared/options.ts";
 import type { Caller } from "../connection/caller.ts";
 import { callSafely, logError, type ConnectionState } from "../connection/connection-state.ts";
@@ -17,14 +16,24 @@ import { MirrorLoader } from "./mirror-loader.ts";
 const pulseMs = 1000;
 const missedPulsesMax = 3;
 
+/** A change that waits for the other ones of its log entry. `entry` is null after a deletion. */
+interface Change {
+  readonly shard: string;
+  readonly key: Key;
+  readonly entry: Entry | null;
+}
+
 /**
  * A copy of some keys in memory. The client applies every change to the copy as soon as it receives
- * the change. Reads need no request to the cluster.
+ * the change, and those of one log entry together. Reads need no request to the cluster.
  */
 export class Mirror implements AsyncDisposable, Iterable<Entry> {
   readonly #closing = new AbortController();
   readonly #options: MirrorOptions;
   #entries = new Map<string, Entry>();
+  /** The state that arrives first, or after a reset. It replaces `#entries` when it is complete. */
+  #arriving: Map<string, Entry> | null = new Map();
+  #held: Change[] = [];
   #failure: Error | null = null;
   #following: Promise<void> = Promise.resolve();
   #hasContact = true;
@@ -110,7 +119,8 @@ export class Mirror implements AsyncDisposable, Iterable<Entry> {
       throw this.#failure;
     }
     if (this.#isOrphaned) {
-      warnOnce("a mirror gets no changes after the end of its request; use get instead");
+      const message = "a mirror gets no changes after the end of its request; use get instead";
+      throw new NotDoneError({ code: "closed", message });
     }
     return this.#entries;
   }
@@ -129,8 +139,6 @@ export class Mirror implements AsyncDisposable, Iterable<Entry> {
   }
 
   async #follow(caller: Caller, onSynced: () => void, scope?: PrefixScope): Promise<void> {
-    /** The state that arrives after a reset. It replaces the current one when it is complete. */
-    let arriving: Map<string, Entry> | null = new Map();
     let isComplete = false;
     const { prefix, key, onConnection: listener } = this.#options;
     const what = {
@@ -150,32 +158,30 @@ export class Mirror implements AsyncDisposable, Iterable<Entry> {
     // A program that waits for the first copy must learn why there is none.
     const survives = (error: unknown): boolean =>
       (isComplete || listener !== undefined) && isTransient(caller, error);
-    const events = watch(caller, { ...what, ...how }, listener !== undefined, survives);
+    const marks: EntryMarks = new WeakMap();
+    const events = watch(caller, { ...what, ...how }, listener !== undefined, survives, marks);
     for await (const event of events) {
+      const { shard = "", hasMore = false } = marks.get(event) ?? {};
       if (event.type === "reset") {
-        arriving = new Map();
+        this.#arriving = new Map();
+        this.#held = [];
         loader.reset();
         this.#isFollowing = false;
-      } else if (event.type === "synced") {
-        this.#isFollowing = true;
-        this.#replace(arriving ?? this.#entries, isComplete);
-        isComplete = true;
-        arriving = null;
-        onSynced();
-      } else {
+      } else if (event.type !== "synced") {
         const whole = await loader.entryAfter(event);
-        if (whole === undefined) {
-          continue;
+        if (whole !== undefined) {
+          const changed = scope?.shortKey(changedKey(event)) ?? changedKey(event);
+          this.#add({ shard, key: changed, entry: scope?.result(whole) ?? whole });
         }
-        const entry = scope?.result(whole) ?? whole;
-        const changed = scope?.shortKey(changedKey(event)) ?? changedKey(event);
-        if (arriving === null) {
-          this.#set(changed, entry);
-        } else if (entry === null) {
-          arriving.delete(idOf(changed));
-        } else {
-          arriving.set(idOf(entry.keyBytes), entry);
-        }
+      } else if (this.#arriving !== null) {
+        this.#isFollowing = true;
+        this.#replace(this.#arriving, isComplete);
+        this.#arriving = null;
+        isComplete = true;
+        onSynced();
+      }
+      if (!hasMore && !signal.aborted && !caller.closing.aborted) {
+        this.#applyHeld(shard);
       }
     }
     if (!isComplete) {
@@ -198,13 +204,21 @@ export class Mirror implements AsyncDisposable, Iterable<Entry> {
     callSafely(() => (this.#options.onError ?? logError)(error));
   }
 
-  #set(key: Key, entry: Entry | null): void {
-    if (entry === null) {
-      this.#entries.delete(idOf(key));
+  #add(change: Change): void {
+    if (this.#arriving === null) {
+      this.#held.push(change);
     } else {
-      this.#entries.set(idOf(key), entry);
+      apply(change, this.#arriving);
     }
-    this.#onChange(key, entry);
+  }
+
+  /** Applies the changes of a shard, and then reports them. Release 0.8.0 names no shard. */
+  #applyHeld(shard: string): void {
+    const isDue = (change: Change): boolean => shard === "" || change.shard === shard;
+    const due = this.#held.filter(isDue);
+    this.#held = this.#held.filter((change) => !isDue(change));
+    due.forEach((change) => apply(change, this.#entries));
+    due.forEach(({ key, entry }) => this.#onChange(key, entry));
   }
 
   /** Replaces all entries. If `reports` is true, reports the differences as changes. */
@@ -224,5 +238,13 @@ export class Mirror implements AsyncDisposable, Iterable<Entry> {
         this.#onChange(entry.keyBytes, entry);
       }
     }
+  }
+}
+
+function apply({ key, entry }: Change, entries: Map<string, Entry>): void {
+  if (entry === null) {
+    entries.delete(idOf(key));
+  } else {
+    entries.set(idOf(key), entry);
   }
 }

@@ -94,26 +94,6 @@ for (const status of [404, 200]) {
   });
 }
 
-test("calls refuse the JSON of a foreign server, and get warns of it", async (context) => {
-  const { url } = await startScriptedNode(context, answers(200, { status: "ok" }));
-  const others: typeof calls = {
-    delete: (client) => client.delete("k"),
-    increment: (client) => client.increment("k"),
-    append: (client) => client.append("k", "1"),
-    count: (client) => client.count({ prefix: "k" }),
-    deletePrefix: (client) => client.deletePrefix("k"),
-    enqueue: (client) => client.enqueue("q/", "1"),
-    requeue: (client) => client.requeue("a/", "b/"),
-  };
-  const { get: _get, watch: _watch, ...ending } = { ...calls, ...others };
-  for (const [name, call] of Object.entries(ending)) {
-    await assert.rejects(call(connect(context, [url], 500)), { code: "bad_answer" }, name);
-  }
-  const warn = context.mock.method(console, "warn", () => {});
-  await connect(context, [url]).get("k");
-  assert.match(String(warn.mock.calls[0]?.arguments), /has no revision/);
-});
-
 for (const status of [404, 200]) {
   test(`after a foreign server's ${status}, a client turns to its next address`, async (context) => {
     const healthy = await startScriptedNode(context, answersWithValue);

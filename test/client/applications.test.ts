@@ -178,7 +178,7 @@ const views: Cases = {
     const view = client.within("in/");
     const binary = Uint8Array.of(0xff, 0);
     await Promise.all([client.put("in", "out"), view.put(binary, "b")]);
-    await using mirror = await view.mirror({ key: [], prefix: [] });
+    await using mirror = await view.mirror();
     assert.deepEqual([mirror.size, mirror.get(binary)?.keyBytes], [1, binary]);
     const seen: unknown[] = [];
     for await (const event of view.watch({ initial: true })) {

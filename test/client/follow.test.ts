@@ -53,6 +53,33 @@ test("A mirror reports only differences after a reset", async (context) => {
   assert.deepEqual([...mirror].map(({ key }) => key).sort(), ["a", "c"]);
 });
 
+test("A mirror applies the changes of one log entry together, over connections", async (context) => {
+  const [more, last] = ["shard: 1\nmore: true\n", "shard: 1\n"];
+  const node = await startScriptedNode(
+    context,
+    sends(["synced", "v1~1"], [...put("a", "2"), more], [...put("x", "3"), "shard: 2\n"]),
+    sends([...put("b", "4"), last], [...put("c", "5"), more], ["progress", "v1~5"]),
+    sends([...put("y", "6"), "shard: 2\n"], ["progress", "v1~6", {}, last]),
+    // A node of release 0.8.0 continues an entry, and a reset drops half of one.
+    sends([...put("d", "7"), more], put("e", "8"), [...put("lost", "9"), more]),
+    sends(["reset", "v1"], put("z", "10"), ["synced", "v1~10"]),
+    () => {},
+  );
+  await using client = new Flotilla({ endpoints: node.url });
+  const seen: string[] = [];
+  const { promise, resolve } = Promise.withResolvers<void>();
+  await using mirror: Mirror = await client.mirror({
+    async onChange(key, entry) {
+      const keys = [...mirror].map((each) => each.key).sort();
+      seen.push(...(entry === null ? [] : [`${key}: ${keys.join("")}`]));
+      return key === "z" && resolve();
+    },
+  });
+  await promise;
+  const both = ["d: abcdexy", "e: abcdexy"];
+  assert.deepEqual(seen, ["x: x", "a: abx", "b: abx", "y: abxy", "c: abcxy", ...both, "z: z"]);
+});
+
 describe("With a server,", () => {
   test("a lock reports its loss, and its fence stops writes", async (context) => {
     const server = await startServer();

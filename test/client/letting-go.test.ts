@@ -19,7 +19,7 @@ function stalling(body?: string) {
   const step: Step = (_request, response) => {
     response.on("close", closed.resolve);
     if (body !== undefined) {
-      response.writeHead(200, { "content-length": "1000" }).write(body);
+      response.writeHead(200, { "content-length": "1000", "flotilla-revision": "1" }).write(body);
     }
     arrived.resolve();
   };

@@ -103,15 +103,15 @@ test("A read that nobody answers is not done", async (context) => {
   await assert.rejects(client.get("a"), NotDoneError);
 });
 
-test("Closing the client leaves a sent write unknown, and a later one not done", async (context) => {
+test("Closing the client leaves a silent write to its timeout, and a later one not done", async (context) => {
   const node = await startScriptedNode(context, isSilent);
   const client = new Flotilla({ endpoints: node.url });
-  const sent = client.put("a", "1").catch((error: unknown) => error);
+  const sent = client.put("a", "1", { timeout: "1s" }).catch((error: unknown) => error);
   await eventually("the write arrives", limits.stepMs, async () => node.keys[0] ?? null);
   await client.close();
   const error = await sent;
   assert.ok(error instanceof OutcomeUnknownError, String(error));
-  assert.deepEqual([error.code, error.idempotencyKey], ["closed", node.keys[0]]);
+  assert.deepEqual([error.code, error.idempotencyKey], ["timeout", node.keys[0]]);
   await assert.rejects(client.put("a", "2"), NotDoneError);
 });
 

@@ -3,7 +3,7 @@ import { test } from "node:test";
 import { Flotilla } from "../../client/index.ts";
 import { startCluster } from "../support/cluster.ts";
 import { startShell } from "./input/shell.ts";
-import { answers, refuses, startScriptedNode } from "./scripted-node.ts";
+import { refuses, startScriptedNode } from "./scripted-node.ts";
 
 test("calls on a prefix are applied once for a key of the program", async (context) => {
   const flags = ["--page-items-max=4", "--page-items-default=4"];
@@ -53,11 +53,10 @@ test("calls on a prefix are applied once for a key of the program", async (conte
   });
 });
 
-test("enqueue with a key of the program still adds a job to release 0.4.0", async (context) => {
-  const warn = context.mock.method(console, "warn", () => {});
-  const stored = answers(201, { revision: "1", created: true });
-  const { url } = await startScriptedNode(context, refuses(405, "method_not_allowed"), stored);
+test("enqueue with a key of the program adds no job to release 0.4.0", async (context) => {
+  const { url, keys } = await startScriptedNode(context, refuses(405, "method_not_allowed"));
   await using client = new Flotilla({ endpoints: url });
-  assert.match(await client.enqueue("q/", "job", { idempotencyKey: "order-17" }), /^q\/\d{15}-/);
-  assert.equal(warn.mock.callCount(), 1);
+  const adding = client.enqueue("q/", "job", { idempotencyKey: "order-17" });
+  await assert.rejects(adding, { code: "upgrade_pending", applied: "no" });
+  assert.equal(keys.length, 1);
 });

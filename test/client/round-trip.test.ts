@@ -118,11 +118,11 @@ test("JSON that is read and stored again", async (context) => {
     assert.deepEqual([written.content_type, written.ttl], ["a/b", "1h"]);
   });
 
-  await context.test("gets the time to live and the type of a put from update", async (each) => {
-    const warn = each.mock.method(console, "warn", () => {});
+  await context.test("keeps its time to live in update, and gets the type of a put", async () => {
     await client.update("k", () => "paid");
-    assert.deepEqual([written.content_type, written.ttl], ["text/plain; charset=utf-8", null]);
-    assert.match(String(warn.mock.calls[0]?.arguments), /ttl: "keep"/);
+    assert.deepEqual([written.content_type, written.ttl], ["text/plain; charset=utf-8", "keep"]);
+    await client.update("k", () => "paid", { ttl: "none" });
+    assert.equal(written.ttl, "none");
   });
 
   await context.test("stays a counter when update makes it zero", async () => {

@@ -70,12 +70,12 @@ export function refuses(
 
 /** Sends events and ends the connection. */
 export function sends(
-  ...events: readonly (readonly [name: string, id: string, data?: object])[]
+  ...events: readonly (readonly [name: string, id: string, data?: object, fields?: string])[]
 ): Step {
   return (_request, response) => {
     response.writeHead(200, { "content-type": "text/event-stream" });
-    for (const [name, id, data = {}] of events) {
-      response.write(`event: ${name}\nid: ${id}\ndata: ${JSON.stringify(data)}\n\n`);
+    for (const [name, id, data = {}, fields = ""] of events) {
+      response.write(`event: ${name}\nid: ${id}\n${fields}data: ${JSON.stringify(data)}\n\n`);
     }
     response.end();
   };

@@ -49,7 +49,5 @@ test("a failed lookup keeps its error of another realm, with all reasons", async
 
 test("a version of Node.js that is too old is named as the cause", (context) => {
   replace(context, process, "getBuiltinModule", undefined);
-  const warn = context.mock.method(console, "warn", () => {});
-  void new Flotilla({ endpoints: ["http://localhost:1"] }).close();
-  assert.match(String(warn.mock.calls[0]?.arguments), /Node.js 20.16/);
+  assert.throws(() => new Flotilla({ endpoints: ["http://localhost:1"] }), /Node.js 20.16/);
 });

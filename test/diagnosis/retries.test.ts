@@ -94,7 +94,7 @@ test("wrong settings of TLS are reported at once, as not done", limit, async (co
     [`https://${node},https://${asking}`, {}, /is self-signed.*tls\.ca/],
     [`https://${asking}`, { ca: own.cert }, /requires a client certificate/],
     [`https://${node}`, { cert: own.cert, key }, /key does not belong/],
-    [`http://${node}`, {}, /expects TLS/],
+    [`http://${node}`, undefined, /expects TLS/],
     [plain.replace("http", "https"), {}, /does not speak TLS/],
   ] as const;
   for (const [endpoints, tls, message] of cases) {

@@ -1,8 +1,9 @@
 import { backupStatusSchema, storedBackupsSchema } from "../../../cluster/documents/backups.ts";
 import { resultOf } from "../../../cluster/documents/schema.ts";
 import { lacksRoute, upgradePending } from "../../base/errors.ts";
-import { callJson, type Caller, type CallOptions } from "../../connection/caller.ts";
-import { parseDocument, paths, type Document } from "../../connection/http/wire.ts";
+import { type Caller, type CallOptions } from "../../connection/caller.ts";
+import { answerWith } from "../../connection/failed-attempt.ts";
+import { paths, type Document } from "../../connection/http/wire.ts";
 
 /** Time for which a node waits for its target. */
 const listingMs = 8000;
@@ -120,7 +121,7 @@ export async function storedBackupsDocument(
 ): Promise<Document> {
   const request = { method: "GET", path: "/v1/backups/stored", kind: "repeatable" } as const;
   try {
-    return parseDocument((await caller.call({ ...request, waitMs: listingMs }, options)).body);
+    return answerWith(await caller.call({ ...request, waitMs: listingMs }, options), "backups");
   } catch (cause) {
     const message = "the node's release cannot list backups: use `flotilla backups TARGET`";
     throw lacksRoute(cause) ? upgradePending(message, cause) : cause;
@@ -129,7 +130,8 @@ export async function storedBackupsDocument(
 
 /** Asks a node for the state of backups. */
 export async function backupStatus(caller: Caller, options?: CallOptions): Promise<BackupStatus> {
-  const document = await callJson(caller, "GET", paths.backups, options);
+  const request = { method: "GET", path: paths.backups, kind: "repeatable" } as const;
+  const document = answerWith(await caller.call(request, options), "schedule");
   const { continuous, ...status } = resultOf(backupStatusSchema, document);
   if (continuous === undefined) {
     return status;

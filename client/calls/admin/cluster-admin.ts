@@ -4,13 +4,13 @@ import { usageSchema } from "../../../cluster/documents/usage.ts";
 import { pause } from "../../base/cancellation.ts";
 import { hasCode, lacksRoute, upgradePending, type NotDoneError } from "../../base/errors.ts";
 import {
-  callJson,
   signalsOf,
   type ApiRequest,
   type Caller,
   type CallOptions,
   type WriteOptions,
 } from "../../connection/caller.ts";
+import { answerWith } from "../../connection/failed-attempt.ts";
 import * as wire from "../../connection/http/wire.ts";
 import { checkOptions } from "../shared/checks.ts";
 import { callOptionsOf } from "../shared/options.ts";
@@ -93,9 +93,10 @@ export class ClusterAdmin {
   async setLeaderZones(zones: readonly string[], options: CallOptions = {}): Promise<void> {
     checkOptions("setLeaderZones", options);
     const request = { path: wire.paths.leaderZones, ...wire.jsonBody({ leader_zones: zones }) };
-    await needsRoute(
-      "set leader zones",
-      this.#caller.call({ method: "PUT", kind: "write", ...request }, options),
+    const answer = this.#caller.call({ method: "PUT", kind: "write", ...request }, options);
+    answerWith(
+      await needsRoute("set leader zones", this.#caller.keepOpenFor(answer)),
+      "leader_zones",
     );
   }
 
@@ -112,14 +113,14 @@ export class ClusterAdmin {
   /** Returns what is wrong with the cluster, as the node that answers sees it. */
   async health(options: CallOptions = {}): Promise<ClusterHealth> {
     checkOptions("health", options);
-    const answer = this.#send("GET", healthPath, options);
+    const answer = this.#send("GET", healthPath, "health", options);
     return healthOf(await needsRoute("judge the cluster", answer));
   }
 
   /** Returns the operations and bytes of each user, added up over all nodes that answer. */
   async usage(options: CallOptions = {}): Promise<ClusterUsage> {
     checkOptions("usage", options);
-    const answer = this.#send("GET", "/v1/usage", options);
+    const answer = this.#send("GET", "/v1/usage", "users", options);
     return resultOf(usageSchema, await needsRoute("count the usage by user", answer));
   }
 
@@ -128,14 +129,17 @@ export class ClusterAdmin {
     checkOptions("canStop", options);
     const query = { id: options.nodes, machine: options.machine };
     const path = wire.pathWith(wire.nodePath("can-stop"), query);
-    const { canStop, objections } = resultOf(canStopSchema, await this.#send("GET", path, options));
+    const { canStop, objections } = resultOf(
+      canStopSchema,
+      await this.#send("GET", path, "can_stop", options),
+    );
     return { canStop, objections };
   }
 
   /** Returns the running jobs and the latest ended ones, oldest first. */
   async jobs(options: CallOptions = {}): Promise<ClusterJob[]> {
     checkOptions("jobs", options);
-    const { jobs } = await this.#send("GET", wire.paths.jobs, options);
+    const { jobs } = await this.#send("GET", wire.paths.jobs, "jobs", options);
     return wire.listOf(jobs).map(clusterJobOf);
   }
 
@@ -143,7 +147,9 @@ export class ClusterAdmin {
   async waitForJob(id: number, options: WaitForJobOptions = {}): Promise<ClusterJob> {
     checkOptions("waitForJob", options);
     for (;;) {
-      const job = clusterJobOf(await this.#send("GET", wire.jobPath(String(id)), options));
+      const job = clusterJobOf(
+        await this.#send("GET", wire.jobPath(String(id)), "job_id", options),
+      );
       if (hasEnded(job)) {
         return job;
       }
@@ -155,11 +161,16 @@ export class ClusterAdmin {
   /** Begins to cancel a job. Finished moves stay. */
   async cancelJob(id: number, options: CallOptions = {}): Promise<ClusterJob> {
     checkOptions("cancelJob", options);
-    return clusterJobOf(await this.#send("DELETE", wire.jobPath(String(id)), options));
+    const answer = this.#send("DELETE", wire.jobPath(String(id)), "job_id", options);
+    return clusterJobOf(await this.#caller.keepOpenFor(answer));
   }
 
-  #send(method: "GET" | "DELETE", path: string, options: CallOptions) {
-    return callJson(this.#caller, method, path, callOptionsOf(options));
+  async #send(method: "GET" | "DELETE", path: string, member: string, options: CallOptions) {
+    const kind = method === "GET" ? "repeatable" : "write";
+    return answerWith(
+      await this.#caller.call({ method, path, kind }, callOptionsOf(options)),
+      member,
+    );
   }
 }
 
@@ -174,7 +185,7 @@ export async function startChange(
 ): Promise<wire.Document> {
   const request = requestOf(change, options.dryRun === true);
   try {
-    return wire.parseDocument((await caller.call(request, options)).body);
+    return answerWith(await caller.keepOpenFor(caller.call(request, options)), "job_id");
   } catch (cause) {
     throw lacksRoute(cause, "no_such_shard") ? tooOld("change shards or replicas") : cause;
   }

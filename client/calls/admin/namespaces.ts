@@ -1,9 +1,10 @@
 import { namespaceSchema } from "../../../cluster/documents/resources.ts";
 import { resultOf, type CamelCased } from "../../../cluster/documents/schema.ts";
-import { lacksRoute, upgradePending } from "../../base/errors.ts";
+import { lacksRoute, NotDoneError, upgradePending } from "../../base/errors.ts";
 import { milliseconds, type Duration } from "../../base/time.ts";
-import type { ApiRequest, Caller, CallOptions } from "../../connection/caller.ts";
+import type { ApiAnswer, ApiRequest, Caller, CallOptions } from "../../connection/caller.ts";
 import { segmentOf } from "../../connection/http/path-names.ts";
+import { answerWith } from "../../connection/failed-attempt.ts";
 import * as wire from "../../connection/http/wire.ts";
 import { checkName, checkOptions } from "../shared/checks.ts";
 import { callOptionsOf } from "../shared/options.ts";
@@ -50,17 +51,16 @@ export class NamespaceAdmin {
     }
     const body = wire.jsonBody({ quota_bytes: quotaBytes, history_seconds: seconds });
     const request = { method: "PUT", path: pathOf(name), ...body } as const;
-    const answer = await send(this.#caller, request, options);
-    return infoOf(wire.parseDocument(answer.body));
+    const answer = await this.#caller.keepOpenFor(send(this.#caller, request, options));
+    return infoOf(answerWith(answer, "name"));
   }
 
   /** Returns all namespaces by name. */
   async list(options: NamespaceListOptions = {}): Promise<NamespaceInfo[]> {
     checkOptions("namespaces.list", options);
-    const query = { consistency: options.consistency };
-    const request = { method: "GET", path: wire.paths.namespaces, query } as const;
-    const { body } = await send(this.#caller, request, options);
-    return wire.listOf(wire.parseDocument(body)["namespaces"]).map(infoOf);
+    const path = wire.pathWith(wire.paths.namespaces, { consistency: options.consistency });
+    const answer = await send(this.#caller, { method: "GET", path }, options);
+    return itemsOf(answer, "namespaces", options.consistency === "stale").map(infoOf);
   }
 
   /** Deletes a namespace with all its keys. Resolves to false if there certainly was none. */
@@ -70,6 +70,20 @@ export class NamespaceAdmin {
   }
 }
 
+/** Returns a list of shard 0. Release 0.8.0 sends an old one even if nobody has asked for that. */
+export function itemsOf(
+  answer: ApiAnswer,
+  name: string,
+  mayBeStale: boolean,
+): readonly wire.Document[] {
+  const document = answerWith(answer, name);
+  if (document["is_stale"] === true && !mayBeStale) {
+    const message = `the node cannot reach a majority of shard 0, so its list of ${name} may be old`;
+    throw new NotDoneError({ code: "no_leader", message });
+  }
+  return wire.listOf(document[name]);
+}
+
 /** Deletes a namespace. `unarchived` says why continuous backup may lack its last changes. */
 export async function deleteNamespace(
   caller: Caller,
@@ -77,8 +91,8 @@ export async function deleteNamespace(
   options: CallOptions = {},
 ): Promise<{ readonly deleted: boolean; readonly unarchived?: string }> {
   const request = { method: "DELETE", path: pathOf(name), waitMs: archiveMs } as const;
-  const answer = await send(caller, request, options);
-  const { deleted, unarchived } = wire.parseDocument(answer.body);
+  const answer = await caller.keepOpenFor(send(caller, request, options));
+  const { deleted, unarchived } = answerWith(answer, "deleted");
   return {
     deleted: deleted === true || answer.followsLostAnswer === true,
     ...(typeof unarchived === "string" && { unarchived }),

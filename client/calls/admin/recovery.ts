@@ -2,6 +2,7 @@ import { recoveryPlanSchema, recoveryResultSchema } from "../../../cluster/docum
 import { resultOf } from "../../../cluster/documents/schema.ts";
 import { badRequest } from "../../base/errors.ts";
 import type { Caller, CallOptions } from "../../connection/caller.ts";
+import { answerWith } from "../../connection/failed-attempt.ts";
 import * as wire from "../../connection/http/wire.ts";
 
 /** Time for which a node usually works on a request before it gives up. */
@@ -115,5 +116,5 @@ export async function applyRecovery(
 /** An attempt that ended sooner would make a second node begin the same work beside the first. */
 async function ask(caller: Caller, method: "GET" | "POST", path: string, options: CallOptions) {
   const request = { method, path, kind: "repeatable", waitMs: workMs } as const;
-  return wire.parseDocument((await caller.call(request, options)).body);
+  return answerWith(await caller.call(request, options), "plan_id");
 }

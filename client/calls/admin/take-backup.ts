@@ -3,6 +3,7 @@ import { stoppable } from "../../base/cancellation.ts";
 import { moreInformative, NotDoneError } from "../../base/errors.ts";
 import { after, limit } from "../../base/time.ts";
 import { signalsOf, type Caller } from "../../connection/caller.ts";
+import { foreignAnswer } from "../../connection/failed-attempt.ts";
 import { paths } from "../../connection/http/wire.ts";
 import type { Endpoint } from "../../connection/nodes/endpoint.ts";
 import { askCluster } from "./cluster-view.ts";
@@ -62,6 +63,10 @@ async function* chunksOf(
   let silence = after(silenceMs, end);
   try {
     const answer = await caller.direct.open(endpoint.url, paths.backups, {}, both.signal, "POST");
+    if (answer.header("content-type") !== "application/vnd.flotilla.backup") {
+      answer.cancel();
+      throw new NotDoneError(foreignAnswer(endpoint.url));
+    }
     for await (const chunk of answer.chunks()) {
       silence.cancel();
       yield chunk;

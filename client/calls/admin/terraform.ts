@@ -3,6 +3,7 @@ import { resultOf } from "../../../cluster/documents/schema.ts";
 import { hasCode, NotDoneError, upgradePending } from "../../base/errors.ts";
 import { milliseconds } from "../../base/time.ts";
 import type { ApiRequest, Caller, CallOptions, WriteOptions } from "../../connection/caller.ts";
+import { answerWith } from "../../connection/failed-attempt.ts";
 import * as wire from "../../connection/http/wire.ts";
 import { checkName, checkOptions } from "../shared/checks.ts";
 
@@ -55,13 +56,17 @@ export class TerraformStates {
     // A node copies a large state before it answers, and stops if the client gives up.
     const waitMs =
       options.timeout === undefined ? this.#caller.timeoutMs : milliseconds(options.timeout);
-    const document = await this.#send({ method: "POST", kind: "write", path, waitMs }, options);
+    const answer = this.#send({ method: "POST", kind: "write", path, waitMs }, options);
+    const document = await this.#caller.keepOpenFor(answer);
     return { version: wire.text(document["version"]) };
   }
 
   async #send(request: ApiRequest, options: WriteOptions): Promise<wire.Document> {
     try {
-      return wire.parseDocument((await this.#caller.call(request, options)).body);
+      return answerWith(
+        await this.#caller.call(request, options),
+        request.method === "GET" ? "versions" : "version",
+      );
     } catch (cause) {
       const message = "the release of this node keeps no versions of states: upgrade all nodes";
       throw hasCode(cause, "no_such_route") ? upgradePending(message, cause) : cause;

@@ -1,12 +1,6 @@
 import type { PutResult } from "../../base/operations.ts";
 import { encodeValue, fixedKey, keyBytes, type Key, type Value } from "../../base/values.ts";
-import { warnOnce } from "../../base/warnings.ts";
-import {
-  signalsOf,
-  type ApiAnswer,
-  type ApiRequest,
-  type Caller,
-} from "../../connection/caller.ts";
+import { type ApiAnswer, type ApiRequest, type Caller } from "../../connection/caller.ts";
 import { digestHeaders } from "../../connection/http/large-headers.ts";
 import { answerWith } from "../../connection/failed-attempt.ts";
 import * as wire from "../../connection/http/wire.ts";
@@ -42,12 +36,16 @@ export async function putValue(
   });
   const source =
     encoded === null
-      ? await sourceOf(value as StreamedValue, sizeBytes, signalsOf(caller, options))
+      ? await sourceOf(value as StreamedValue, sizeBytes, (chunk) =>
+          caller.waitForProgram(chunk, options),
+        )
       : inMemory(encoded.bytes, encoded.contentType);
   const { bytes } = source;
   const mayBeUsed = source.isEmptyStream === true && sizeBytes === null && sha256 === undefined;
-  if (mayBeUsed && allowEmpty === false) {
-    throw new TypeError("the stream has no bytes, and allowEmpty is false; nothing was stored");
+  if (mayBeUsed && allowEmpty !== true) {
+    throw new TypeError(
+      "the stream has no bytes, and may have been read before; set allowEmpty to store it",
+    );
   }
   const headers = {
     [wire.headerNames.contentType]: options.contentType ?? source.contentType,
@@ -79,11 +77,6 @@ export async function putValue(
   // Only a new job has a name. It is meant to disappear, so no announcement may bring it back.
   if (extras.name === undefined) {
     noteWritten(caller, key, options.ttl);
-  }
-  if (mayBeUsed && allowEmpty === undefined && !result.created) {
-    warnOnce(
-      "a stream without bytes has replaced a value, and may have been read before; set allowEmpty to false to refuse such streams, or to true if they are meant",
-    );
   }
   return result;
 }

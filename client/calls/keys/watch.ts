@@ -69,6 +69,9 @@ const readMs = 200;
 const pauseMsMin = 10;
 const pauseMsMax = 1000;
 
+/** Gets the place of each event in its log entry. `synced` then also marks the end of an entry. */
+export type EntryMarks = WeakMap<WatchEvent, Pick<ServerSentEvent, "shard" | "hasMore">>;
+
 /** The state that the connections of one watch share. */
 interface WatchState {
   readonly caller: Caller;
@@ -80,6 +83,7 @@ interface WatchState {
   readonly hasListener: boolean;
   /** Returns whether the watch must reconnect after an error that normally ends it. */
   readonly survives: (error: unknown) => boolean;
+  readonly marks: EntryMarks | undefined;
   /** Whether any node has answered a request of this watch. */
   hasAnswered: boolean;
   /** Whether the last node could not deliver events. If so, the next one must prove that it can. */
@@ -105,6 +109,7 @@ export function watch(
   options: WatchOptions,
   hasListener = options.onConnection !== undefined,
   survives: WatchState["survives"] = () => false,
+  marks?: EntryMarks,
 ): AsyncGenerator<WatchEvent> {
   const start = (signal: AbortSignal) => {
     const reporter = new ConnectionReporter(options.onConnection);
@@ -116,6 +121,7 @@ export function watch(
       reporter,
       hasListener,
       survives,
+      marks,
       hasAnswered: false,
       isSuspect: false,
       position: options.after,
@@ -242,12 +248,13 @@ function printRefusal({ caller, hasListener }: WatchState, error: unknown): void
  * Yields the events to report. It flushes them before an error, and before it loads a large value.
  */
 async function* batchesOf(state: WatchState, events: readonly ServerSentEvent[]) {
-  const { caller, options, signal, reporter } = state;
+  const { caller, options, signal, reporter, marks } = state;
   const run: WatchEvent[] = [];
-  for (const { name, id, data } of events) {
+  for (const { name, id, data, shard, hasMore } of events) {
     state.position = id === "" ? state.position : id;
     try {
-      const known = eventOf(name, data, state.position ?? "", state.isSynced);
+      const isMarked = marks !== undefined && shard !== "";
+      const known = eventOf(name, data, state.position ?? "", state.isSynced && !isMarked);
       if (known?.type === "put" && known.entry.large !== undefined) {
         yield run.splice(0);
         await loadWithRetries(caller, known.entry, { ...options, signal });
@@ -262,6 +269,7 @@ async function* batchesOf(state: WatchState, events: readonly ServerSentEvent[])
         if (!state.isSuspect && !signal.aborted) {
           reporter.connected();
         }
+        marks?.set(known, { shard, hasMore });
         run.push(known);
       }
     } catch (error) {

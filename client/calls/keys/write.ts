@@ -14,12 +14,13 @@ export async function deleteKey(
   caller: Caller,
   given: Key,
   options: DeleteOptions,
+  more: Pick<ApiRequest, "priority" | "combine"> = {},
 ): Promise<DeleteResult> {
   const { ifRevision, previous } = options;
   const headers = ifRevision === undefined ? {} : wire.conditionHeaders(ifRevision);
   const key = fixedKey(given);
   const answer = await orNull(
-    write(caller, key, { previous }, { method: "DELETE", headers }, options),
+    write(caller, key, { previous }, { method: "DELETE", headers, ...more }, options),
   );
   return answer === null
     ? { deleted: false }

@@ -291,7 +291,7 @@ class DownloadReader {
       const failed = failureOf(attempt.endpoint.url, answer, await answer.bytes());
       return caller.credentials.retryIfRenewed(failed, identity, [attempt.signal]);
     }
-    const page = foreignPage(attempt.endpoint.url, answer);
+    const page = foreignPage(attempt.endpoint.url, answer, true);
     if (page !== null) {
       return page;
     }

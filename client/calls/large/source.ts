@@ -1,5 +1,4 @@
 /** The kinds of values that an upload reads in pieces. */
-import { unlessAborted } from "../../base/time.ts";
 import { chunksOf, isStream, usedError, type ByteStream, type OpenStream } from "./streams.ts";
 
 export type { ByteStream };
@@ -29,6 +28,9 @@ export interface UploadSource {
   close(): void;
 }
 
+/** Waits for the next chunk of a stream. Rejects if the call ends first. */
+type Wait = (chunk: Promise<Uint8Array | null>) => Promise<Uint8Array | null>;
+
 const repeatable = {
   contentType: "application/octet-stream",
   canRepeat: () => true,
@@ -44,19 +46,19 @@ export function isStreamed(value: unknown): value is StreamedValue {
 export async function sourceOf(
   value: StreamedValue,
   sizeBytes: number | null,
-  signals: readonly AbortSignal[],
+  wait: Wait,
 ): Promise<UploadSource> {
   if (typeof value === "function") {
-    return readAgain(value, sizeBytes, signals);
+    return readAgain(value, sizeBytes, wait);
   }
   if (!isBlob(value)) {
-    return readOnce(value, sizeBytes, signals);
+    return readOnce(value, sizeBytes, wait);
   }
   const contentType = value.type || repeatable.contentType;
   if (value.size <= smallBytesMax) {
     return inMemory(new Uint8Array(await value.arrayBuffer()), contentType);
   }
-  const read = () => piecesOf(chunksOf(value.stream()));
+  const read = () => piecesOf(chunksOf(value.stream()), wait);
   return { ...repeatable, contentType, blob: value, sizeBytes: value.size, read };
 }
 
@@ -72,7 +74,7 @@ export function inMemory(bytes: Uint8Array, contentType: string): UploadSource {
 async function readOnce(
   stream: ByteStream,
   sizeBytes: number | null,
-  signals: readonly AbortSignal[],
+  wait: Wait,
 ): Promise<UploadSource> {
   const chunks = chunksOf(stream, sizeBytes === 0);
   const { close } = chunks;
@@ -80,7 +82,7 @@ async function readOnce(
   let length = 0;
   try {
     while (length <= smallBytesMax) {
-      const chunk = await unlessAborted(chunks.next(), signals);
+      const chunk = await wait(chunks.next());
       if (chunk === null) {
         const whole = inMemory(head.subarray(0, length), repeatable.contentType);
         return { ...whole, isEmptyStream: length === 0 };
@@ -101,7 +103,7 @@ async function readOnce(
   async function* read(): AsyncGenerator<Uint8Array> {
     yield* split(head.subarray(0, length));
     isSpent = true;
-    yield* piecesOf(chunks);
+    yield* piecesOf(chunks, wait);
   }
   return { ...repeatable, sizeBytes, canRepeat: () => !isSpent, read, close };
 }
@@ -110,7 +112,7 @@ async function readOnce(
 async function readAgain(
   open: () => ByteStream,
   sizeBytes: number | null,
-  signals: readonly AbortSignal[],
+  wait: Wait,
 ): Promise<UploadSource> {
   const opened = (): ByteStream => {
     const stream = open();
@@ -121,7 +123,7 @@ async function readAgain(
   };
   const stream = opened();
   let chunks = chunksOf(stream);
-  const first = await firstBytes(chunks, signals);
+  const first = await firstBytes(chunks, wait);
   if (first === null && sizeBytes !== 0 && "next" in stream) {
     // A finished generator looks like an empty one. But the function must return a new one.
     const second = opened();
@@ -134,10 +136,10 @@ async function readAgain(
   async function* read(): AsyncGenerator<Uint8Array> {
     if (isBegun) {
       chunks.close();
-      yield* piecesOf((chunks = chunksOf(opened())));
+      yield* piecesOf((chunks = chunksOf(opened())), wait);
     } else {
       isBegun = true;
-      yield* first === null ? [] : piecesOf(chunks, first);
+      yield* first === null ? [] : piecesOf(chunks, wait, first);
     }
   }
   const isEmptyStream = first === null;
@@ -145,11 +147,11 @@ async function readAgain(
 }
 
 /** Resolves to the first chunk that is not empty, or to null. Closes the stream after an error. */
-async function firstBytes(chunks: OpenStream, signals: readonly AbortSignal[]) {
+async function firstBytes(chunks: OpenStream, wait: Wait) {
   try {
     let chunk: Uint8Array | null;
     do {
-      chunk = await unlessAborted(chunks.next(), signals);
+      chunk = await wait(chunks.next());
     } while (chunk?.length === 0);
     return chunk;
   } catch (error) {
@@ -158,10 +160,16 @@ async function firstBytes(chunks: OpenStream, signals: readonly AbortSignal[]) {
   }
 }
 
-async function* piecesOf(chunks: OpenStream, first?: Uint8Array): AsyncGenerator<Uint8Array> {
+async function* piecesOf(
+  chunks: OpenStream,
+  wait: Wait,
+  first?: Uint8Array,
+): AsyncGenerator<Uint8Array> {
   try {
-    for (let chunk = first ?? (await chunks.next()); chunk !== null; chunk = await chunks.next()) {
+    let chunk = first ?? (await wait(chunks.next()));
+    while (chunk !== null) {
       yield* split(chunk);
+      chunk = await wait(chunks.next());
     }
   } finally {
     chunks.close();

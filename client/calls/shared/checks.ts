@@ -11,7 +11,6 @@ import {
   type Key,
   type Value,
 } from "../../base/values.ts";
-import { warnOnce } from "../../base/warnings.ts";
 import type { CallOptions, FlotillaOptions } from "../../connection/caller.ts";
 import { headerText } from "../../connection/http/header-text.ts";
 import type * as options from "./options.ts";
@@ -92,6 +91,7 @@ const client: MemberKinds<FlotillaOptions> = {
 
 const optionsByMethod = {
   Flotilla: { ...client, tls: "any" },
+  startNode: { flags: "list" },
   get: { ...read, wait: "any" },
   getJson: { ...read, wait: "any" },
   download: { ...read, range: "any", onProgress: "function" },
@@ -184,78 +184,15 @@ const targets: MemberKinds = {
 
 type Method = keyof typeof optionsByMethod;
 
-/**
- * The options of all methods, except those that no call may ignore: `token` stands for a fence or
- * another user, `dryRun` promises that nothing changes, and `delay` and `at` that no job starts
- * early.
- */
-const optionNames = new Set(
-  Object.values(optionsByMethod)
-    .flatMap((each) => Object.keys(each))
-    .filter((name) => !["token", "dryRun", "delay", "at"].includes(name)),
-);
-
-/**
- * Programs pass one object to several methods, so the option of another method only causes a
- * warning. These are errors: the call would change or return other keys than it was told to.
- */
-const misleadingByMethod: Readonly<Partial<Record<Method, readonly string[]>>> = {
-  get: ["range"],
-  getJson: ["range"],
-  download: ["ifRevision"],
-  put: ["ifRevision", "range"],
-  putJson: ["ifRevision", "range"],
-  update: ["ifRevision"],
-  updateJson: ["ifRevision", "idempotencyKey", "sha256"],
-  enqueue: ["ifRevision"],
-  increment: ["ifRevision", "value"],
-  append: ["ifRevision", "sha256"],
-  touch: ["ifRevision"],
-  delete: ["prefix"],
-  deletePrefix: ["ifRevision"],
-  list: ["key", "after"],
-  count: ["key", "after"],
-  txn: ["ifRevision", "ttl"],
-  transaction: ["ifRevision", "ttl", "idempotencyKey"],
-  batch: ["ifRevision", "ttl"],
-};
-
-const conditions = ["ifRevision", "fence"];
-const keyBounds = ["limit", "key", "prefix", "after"];
-const nodeBounds = ["nodes", "machine"];
-
-/** Options that would bound or condition the change of a method. They are errors, unless null. */
-const boundsByMethod: Readonly<Partial<Record<Method, readonly string[]>>> = {
-  cas: ["range"],
-  update: ["range"],
-  updateJson: ["range"],
-  delete: ["value", "range", "sha256"],
-  deletePrefix: [...keyBounds, "value", "range"],
-  increment: ["limit"],
-  append: ["limit", "range"],
-  touch: ["value"],
-  lock: conditions,
-  elect: conditions,
-  take: [...conditions, "key", "after"],
-  work: [...conditions, "key", "after", "limit"],
-  fail: conditions,
-  requeue: [...conditions, ...keyBounds, "range"],
-  compact: nodeBounds,
-  addShards: [...conditions, ...nodeBounds],
-  removeShard: [...conditions, ...nodeBounds],
-  setReplicationFactor: [...conditions, ...nodeBounds],
-  setLeaderZones: [...conditions, ...nodeBounds],
-  cancelJob: conditions,
-  "namespaces.create": conditions,
-  "namespaces.delete": [...conditions, ...keyBounds, "range"],
-  "terraform.restore": conditions,
-  applyRecovery: [...conditions, ...nodeBounds],
-};
-
 /** Copies and checks the options that a program could change, or that go into a header. */
 const copiers: Readonly<Record<string, (value: never) => unknown>> = {
   contentType: (text: string) => headerText("the content type", text),
-  idempotencyKey: (text: string) => headerText("the idempotency key", text),
+  idempotencyKey: (text: string) => {
+    if (text === "") {
+      throw new TypeError("the idempotency key must not be empty; omit it, or name the change");
+    }
+    return headerText("the idempotency key", text);
+  },
   after: (text: string) => headerText("the position in after", text),
   fence: fixedFence,
   start: (start: string) => checkName("the start", start),
@@ -286,8 +223,8 @@ export function fixedFence(fence: Fence): Fence {
 }
 
 /**
- * Throws if an option is unknown, must not be ignored by this method, or has the wrong type.
- * Returns a copy of the options, because the program may change them while the call runs.
+ * Throws if the method lacks an option, or if one has the wrong type. Returns a copy of the
+ * options, because the program may change them while the call runs.
  *
  * @param prefix the argument of the call, which an option may repeat
  */
@@ -302,7 +239,7 @@ export function checkOptions<Given extends object>(
     `the options of ${method}`,
     given,
     members,
-    (name, value) => (name === "prefix" && value === prefix) || mayIgnore(method, name, value),
+    (name, value) => name === "prefix" && value === prefix,
   );
   const copy: Record<string, unknown> = { ...(given as object) };
   if (prefix !== undefined) {
@@ -337,24 +274,6 @@ function refusePositional(method: Method | Operation["op"], given: unknown): voi
   }
 }
 
-/** Returns whether a call can do without an option that its method lacks, and warns if so. */
-function mayIgnore(method: Method, name: string, value: unknown): boolean {
-  const members = Object.keys(optionsByMethod[method]);
-  if (method === "Flotilla") {
-    // The settings of a client often stand in one object with those of the program.
-    return !["ca", "cert", ...members].some((known) => resembles(name, known));
-  }
-  const misleading = ["start", "end", "reverse", ...(misleadingByMethod[method] ?? [])];
-  const isBound = value !== null && boundsByMethod[method]?.includes(name) === true;
-  const isHarmless = optionNames.has(name) && !misleading.includes(name) && !isBound;
-  if (isHarmless && value !== null) {
-    const limit = members.includes("wait") ? "wait" : "signal";
-    const advice = name === "timeout" ? `use "${limit}"` : `its options are ${members.join(", ")}`;
-    warnOnce(`${method} ignores the option "${name}"; ${advice}`);
-  }
-  return isHarmless;
-}
-
 /** Checks the options of a watch or a mirror, like `checkOptions`. */
 export function checkWatchOptions<Given extends Pick<options.WatchOptions, "prefix" | "key">>(
   method: "watch" | "mirror",
@@ -363,38 +282,24 @@ export function checkWatchOptions<Given extends Pick<options.WatchOptions, "pref
   const checked = checkOptions(method, given);
   const lists = [checked.prefix, checked.key].filter((each) => each !== undefined);
   if (lists.length > 0 && lists.every((each) => Array.isArray(each) && each.length === 0)) {
-    warnOnce(`${method} ignores an empty list in "key" or "prefix", and follows all keys`);
+    throw new TypeError(`the list in "key" or "prefix" is empty; omit it to ${method} all keys`);
   }
   return checked;
 }
 
-/** Advice for the options that the clients of other stores have. */
-const adviceByOption: readonly (readonly [RegExp, string])[] = [
-  [/prefix|namespace/i, 'use client.within("prefix/") for the keys with a prefix'],
-  [/^(ur[il]|host|hostname|port|node|server|address)(e?s)?$/i, 'did you mean "endpoints"?'],
-  [/^(auth|password|apiKey)/i, 'did you mean "token"?'],
-  [/^(ssl|key)$/i, 'did you mean "tls"?'],
+/** Advice for the options that other clients have, if a method has the member in the middle. */
+const adviceByName: readonly (readonly [name: RegExp, member: string, advice: string])[] = [
+  [/^([ep]x|expir.*|.+ttl)$/i, "ttl", 'ttl, as in { ttl: "60s" }'],
+  [/^timeout$/, "wait", "wait or signal"],
+  [/prefix|namespace/i, "endpoints", 'client.within("prefix/") for the keys with a prefix'],
+  [/^(ur[il]|host|hostname|port|node|server|address)(e?s)?$/i, "endpoints", '"endpoints"'],
+  [/^(auth|password|apiKey)/i, "endpoints", '"token"'],
+  [/^(ssl|ca|cert|key)$/i, "endpoints", '"tls"'],
 ];
 
-/** Checks the options of a client, and warns once about each option that it ignores. */
+/** Checks the options of a client, like `checkOptions`. */
 export function checkClientOptions(given: FlotillaOptions): FlotillaOptions {
   const checked = checkOptions("Flotilla", given);
-  const known = Object.keys(optionsByMethod.Flotilla);
-  for (const [name, value] of Object.entries(given)) {
-    if (value !== undefined && !known.includes(name)) {
-      const letters = (text: string): string => [...text.toLowerCase()].sort().join("");
-      const nearest = known.find(
-        (each) =>
-          name.toLowerCase().includes(each.toLowerCase()) || letters(name) === letters(each),
-      );
-      const advice =
-        adviceByOption.find(([pattern]) => pattern.test(name))?.[1] ??
-        (nearest === undefined
-          ? `the options are ${known.join(", ")}`
-          : `did you mean "${nearest}"?`);
-      warnOnce(`the client ignores the unknown option "${name}"; ${advice}`);
-    }
-  }
   const { endpoints } = checked;
   if ([endpoints].flat().some((url: unknown) => url === undefined || url === null)) {
     throw new TypeError(
@@ -402,16 +307,6 @@ export function checkClientOptions(given: FlotillaOptions): FlotillaOptions {
     );
   }
   return checked;
-}
-
-/** Returns whether two names differ only in letter case, or in one missing letter. */
-function resembles(name: string, known: string): boolean {
-  const lacksOne = (short: string, long: string): boolean =>
-    [...long].some((_, at) => long.slice(0, at) + long.slice(at + 1) === short);
-  const lower = name.toLowerCase();
-  return (
-    lower === known || (known.length > 4 && (lacksOne(lower, known) || lacksOne(known, lower)))
-  );
 }
 
 /** Returns a name or a prefix. Throws if it is not text. */
@@ -508,8 +403,8 @@ function checkMembers(
       continue;
     }
     if (kind === undefined) {
-      const isTtl = "ttl" in members && /^([ep]x|expir.*|.+ttl)$/i.test(name);
-      const advice = isTtl ? 'ttl, as in { ttl: "60s" }' : Object.keys(members).join(", ");
+      const fitting = adviceByName.find(([pattern, own]) => pattern.test(name) && own in members);
+      const advice = fitting?.[2] ?? Object.keys(members).join(", ");
       throw new TypeError(`${where}: unknown "${name}"; use ${advice}`);
     }
     const [text, test] = kinds[kind];

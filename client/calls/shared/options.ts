@@ -52,10 +52,7 @@ export interface PutOptions extends KeyOptions, TransferOptions {
   readonly previous?: boolean;
   /** Size of a stream, if it is known. A node can then refuse it before it is read. */
   readonly sizeBytes?: number | undefined;
-  /**
-   * Whether a stream without bytes is stored. It may be a new stream around a used one. By default,
-   * it is stored, with a warning if it replaces a value.
-   */
+  /** Stores a stream without bytes. Otherwise it is refused, because it may wrap a used one. */
   readonly allowEmpty?: boolean | undefined;
   /** The value is stored only if it has this SHA-256, in hexadecimal. */
   readonly sha256?: string | undefined;

@@ -1,7 +1,6 @@
 import { hasCode } from "../../base/errors.ts";
 import { milliseconds, type Duration } from "../../base/time.ts";
 import { keyBytes, type Entry, type Key } from "../../base/values.ts";
-import { warnOnce } from "../../base/warnings.ts";
 import type { ApiRequest, Caller } from "../../connection/caller.ts";
 import * as wire from "../../connection/http/wire.ts";
 import type { ReadOptions } from "./options.ts";
@@ -18,7 +17,12 @@ export async function peekEntry(
   const headers = sessionHeaders(caller, options);
   const request = { path, key: keyBytes(key), headers, waitMs, isLocal: isLocalRead(options) };
   const send = (combine: ApiRequest["combine"]) =>
-    orNull(caller.call({ method: "GET", kind: "repeatable", combine, ...request }, options));
+    orNull(
+      caller.call(
+        { method: "GET", kind: "repeatable", isValue: true, combine, ...request },
+        options,
+      ),
+    );
   const answer = await send(waitMs === 0 ? "if-busy" : undefined).catch((error: unknown) => {
     // The answer to a combined request cannot carry a large value.
     if (hasCode(error, "value_too_large")) {
@@ -26,10 +30,6 @@ export async function peekEntry(
     }
     throw error;
   });
-  if (answer?.header("flotilla-revision") === null) {
-    // Only a warning, because the value is right if a proxy has dropped the headers.
-    warnOnce(`a value from ${answer.url} has no revision, and may not come from a Flotilla node`);
-  }
   return answer && wire.entryOfAnswer(key, answer.body, (name) => answer.header(name));
 }
 

@@ -1,5 +1,5 @@
-import { warnOnce } from "../../base/warnings.ts";
 import type { FlotillaOptions } from "../../connection/caller.ts";
+import { withScheme } from "../../connection/nodes/endpoint.ts";
 
 /** The options of `tls.connect` and `https.Agent`, to which the client for Node.js passes `tls`. */
 export const nodeTlsNames: readonly string[] = `ca cert key passphrase pfx crl servername
@@ -10,8 +10,8 @@ export const nodeTlsNames: readonly string[] = `ca cert key passphrase pfx crl s
   timeout proxyEnv lookup family localAddress autoSelectFamily noDelay`.split(/\s+/);
 
 /**
- * Returns the options of a client. If they have `tls`, addresses without a scheme get `https://`.
- * Warns about each part of `tls` that has no effect.
+ * Returns the options of a client, with a scheme in each address. Throws if a part of `tls` would
+ * have no effect.
  *
  * @param known the members of `tls` that the transport honours
  */
@@ -19,40 +19,38 @@ export function withTls(
   options: FlotillaOptions & { readonly tls?: unknown },
   known: readonly string[],
 ): FlotillaOptions {
-  const { tls, endpoints } = options;
-  if (!tls) {
-    return options;
-  }
-  const members = typeof tls === "object" ? Object.entries(tls) : [];
-  const names = members.filter(([, value]) => (value ?? "") !== "").map(([name]) => name);
+  const { tls, token, endpoints } = options;
   const given = typeof endpoints === "string" ? endpoints.split(",") : endpoints;
-  const urls = given.map((url) => url.trim()).filter((url) => url !== "");
-  // `{ ca: process.env.CA }` is how one program serves clusters with and without TLS.
-  if (members.length > 0 && names.length === 0) {
-    if (urls.some((url) => !url.includes("://"))) {
-      warnOnce('"tls" has no value, so an address without a scheme is used without TLS');
-    }
-    return options;
+  const addresses = given.map((each) => each.trim()).filter((each) => each !== "");
+  if (tls) {
+    checkTls(tls, addresses, known);
   }
+  const uses = { hasTls: Boolean(tls), hasToken: Boolean(token) };
+  return { ...options, endpoints: addresses.map((each) => withScheme(each, uses)) };
+}
+
+function checkTls(tls: unknown, addresses: readonly string[], known: readonly string[]): void {
   if (typeof tls !== "object" && tls !== true) {
-    warnOnce('the client ignores the value of "tls"; write tls: { ca }');
+    throw new TypeError('"tls" must be an object; write tls: { ca }');
   }
-  for (const name of names.filter((each) => !known.includes(each))) {
+  const members = Object.entries(tls as object);
+  const names = members.filter(([, value]) => (value ?? "") !== "").map(([name]) => name);
+  // With `{ ca: process.env.CA }`, one program serves all clusters whose addresses have a scheme.
+  if (members.length > 0 && names.length === 0) {
+    if (addresses.some((each) => !each.includes("://"))) {
+      throw new TypeError('"tls" has no value: set it, write https:// or http://, or omit "tls"');
+    }
+    return;
+  }
+  const unknown = names.find((name) => !known.includes(name));
+  if (unknown !== undefined) {
     const advice = known.length > 0 ? "use ca, cert and key" : "fetch has its own certificates";
-    warnOnce(
-      known.length > 0 && (name === "host" || name === "port")
-        ? `"tls.${name}" replaces the ${name} of every node; put it into "endpoints"`
-        : `the client ignores the option "tls.${name}"; ${advice}`,
-    );
+    throw new TypeError(`"tls.${unknown}" has no effect here, so omit it; ${advice}`);
   }
-  if (known.length > 0 && names.includes("cert") !== names.includes("key")) {
-    warnOnce('"tls.cert" and "tls.key" work only together');
+  if (names.includes("cert") !== names.includes("key")) {
+    throw new TypeError('"tls.cert" and "tls.key" work only together');
   }
-  if (urls.some((url) => /^http:\/\//i.test(url))) {
-    warnOnce('despite "tls", an address with http:// is used without TLS; write https://');
+  if (addresses.some((each) => /^http:\/\//i.test(each))) {
+    throw new TypeError('an address with http:// has no TLS: write https://, or omit "tls"');
   }
-  return {
-    ...options,
-    endpoints: urls.map((url) => (url.includes("://") ? url : `https://${url}`)),
-  };
 }

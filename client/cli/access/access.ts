@@ -7,6 +7,7 @@ import {
 } from "../../../cluster/documents/resources.ts";
 import { resultOf, type CamelCased } from "../../../cluster/documents/schema.ts";
 import { hasCode, lacksRoute, upgradePending } from "../../base/errors.ts";
+import { itemsOf } from "../../calls/admin/namespaces.ts";
 import { callJson, type Caller } from "../../connection/caller.ts";
 import { segmentOf } from "../../connection/http/path-names.ts";
 import * as wire from "../../connection/http/wire.ts";
@@ -46,9 +47,9 @@ export async function whoami(input: Input, { caller }: Connection): Promise<void
 }
 
 async function listOfCluster(caller: Caller, what: "users" | "roles", input: Input) {
-  const query = { consistency: input.has("stale") ? "stale" : undefined };
-  const request = { method: "GET", path: wire.paths[what], query, kind: "repeatable" } as const;
-  return wire.listOf(wire.parseDocument((await caller.call(request)).body)[what]);
+  const mayBeStale = input.has("stale");
+  const path = wire.pathWith(wire.paths[what], { consistency: mayBeStale ? "stale" : undefined });
+  return itemsOf(await caller.call({ method: "GET", path, kind: "repeatable" }), what, mayBeStale);
 }
 
 /** Lists all users with their roles, tokens and limits. */

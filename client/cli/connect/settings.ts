@@ -3,6 +3,7 @@ import { isOfOutage, type FailureDetails } from "../../base/errors.ts";
 import { limit, now } from "../../base/time.ts";
 import { Caller } from "../../connection/caller.ts";
 import { paths } from "../../connection/http/wire.ts";
+import { withScheme } from "../../connection/nodes/endpoint.ts";
 import { NodeTransport } from "../../connection/transport/node-transport.ts";
 import { UsageError, type Input } from "../base/input.ts";
 import { note } from "../base/output.ts";
@@ -42,7 +43,7 @@ export async function callerFor(input: Input): Promise<Caller> {
     throw new UsageError("--endpoints needs the address of at least one node");
   }
   const settings = await settingsFor(input);
-  const endpoints = urlsOf(settings.endpoints ?? usualAddress(), settings.ca);
+  const endpoints = urlsOf(settings.endpoints ?? usualAddress(), settings);
   checkTls(input, settings, endpoints);
   const files: Context = endpoints.some(isSecure) ? settings : {};
   const transport = new (settings.endpoints === undefined ? LocalTransport : NodeTransport)(
@@ -134,13 +135,13 @@ function retryNotes(): (failure: FailureDetails) => void {
   };
 }
 
-function urlsOf(endpoints: string, ca: string | undefined): readonly string[] {
-  const scheme = ca === undefined ? "http" : "https";
+function urlsOf(endpoints: string, { ca, token }: Context): readonly string[] {
+  const uses = { hasTls: ca !== undefined, hasToken: Boolean(token) };
   return endpoints
     .split(",")
     .map((each) => each.trim())
     .filter((each) => each !== "")
-    .map((each) => (each.includes("://") ? each : `${scheme}://${each}`));
+    .map((each) => withScheme(each, uses));
 }
 
 function isSecure(url: string): boolean {
@@ -150,8 +151,9 @@ function isSecure(url: string): boolean {
 /** Refuses certificates that would have no effect. */
 function checkTls(input: Input, { cert, key }: Context, urls: readonly string[]): void {
   const typed = ["ca", "cert", "key"].find((name) => input.isTyped(name) && input.text(name));
-  if (typed !== undefined && !urls.some(isSecure)) {
-    throw new UsageError(`--${typed} needs TLS, but ${urls.join(",")} is without: write https://`);
+  const plain = urls.find((url) => !isSecure(url));
+  if (typed !== undefined && plain !== undefined) {
+    throw new UsageError(`--${typed} needs TLS, but ${plain} is without: write https://`);
   }
   if (typed !== undefined && (cert === undefined) !== (key === undefined)) {
     throw new UsageError("--cert and --key work only together");
@@ -177,8 +179,8 @@ async function savedFor(given: Context, chosen: string | undefined): Promise<Con
   if (chosen !== undefined || given.endpoints === undefined || inherited.length === 0) {
     return saved;
   }
-  const own = urlsOf(saved.endpoints ?? "", saved.ca).map(plainUrl);
-  const others = urlsOf(given.endpoints, saved.ca).filter((url) => !own.includes(plainUrl(url)));
+  const own = urlsOf(saved.endpoints ?? "", saved).map(plainUrl);
+  const others = urlsOf(given.endpoints, saved).filter((url) => !own.includes(plainUrl(url)));
   if (others.length === 0) {
     return saved;
   }

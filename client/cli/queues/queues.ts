@@ -41,7 +41,7 @@ export async function enqueue(input: Input, { client }: Connection): Promise<voi
       ...options,
       delay,
       at,
-      ...(once && { idempotencyKey: once }),
+      ...(once !== undefined && { idempotencyKey: once }),
     }),
   );
   print(formatOf(input) === "json" ? JSON.stringify({ key }) : key);

@@ -3,6 +3,9 @@ export interface ServerSentEvent {
   readonly name: string;
   readonly id: string;
   readonly data: string;
+  /** The shard of a change, and whether more changes of its log entry may follow. */
+  readonly shard: string;
+  readonly hasMore: boolean;
 }
 
 /**
@@ -52,5 +55,7 @@ function eventOf(fields: ReadonlyMap<string, string>): ServerSentEvent {
     name: fields.get("event") ?? "",
     id: fields.get("id") ?? "",
     data: fields.get("data") ?? "",
+    shard: fields.get("shard") ?? "",
+    hasMore: fields.has("more"),
   };
 }

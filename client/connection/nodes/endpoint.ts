@@ -21,6 +21,18 @@ export function endpointAt(url: string, isGiven: boolean): Endpoint {
   return { url, isGiven, avoidUntilMs: 0, wasHeard: !isGiven, ...unknown };
 }
 
+/** The Python client has the same pattern. */
+const loopbackPattern = /^(localhost|127(\.\d+){3}|\[::1\])(:\d+)?(\/|$)/i;
+
+/** Adds a missing scheme. A token leaves this machine without TLS only after `http://`. */
+export function withScheme(
+  address: string,
+  { hasTls, hasToken }: { readonly hasTls: boolean; readonly hasToken: boolean },
+): string {
+  const isSecure = hasTls || (hasToken && !loopbackPattern.test(address));
+  return address.includes("://") ? address : `${isSecure ? "https" : "http"}://${address}`;
+}
+
 /** The Python client has the same pattern. The group is the port. */
 const urlPattern = /^https?:\/\/(?:[^/]*@)?(?:\[[^\]]+\]|[^\s"'/:@[\]]+)(?::(\d+))?(?:\/.*)?$/i;
 

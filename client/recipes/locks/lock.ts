@@ -17,7 +17,7 @@ import { callSafely } from "../../connection/connection-state.ts";
 import { FlotillaError, hasCode, moreInformative, NotDoneError } from "../../base/errors.ts";
 import { after, now, onAbort, type Timer } from "../../base/time.ts";
 import { keyBytes } from "../../base/values.ts";
-import { jsonBody, lockPath, parseDocument, text } from "../../connection/http/wire.ts";
+import { jsonBody, lockPath, text } from "../../connection/http/wire.ts";
 import type { LockOptions } from "../../calls/shared/options.ts";
 
 /** The current holder of a lock. */
@@ -240,5 +240,5 @@ export async function holder(
     { method: "GET", path: lockPath(name), kind: "repeatable", key: keyBytes(name) },
     options,
   );
-  return holderOf(parseDocument(answer.body));
+  return holderOf(answerWith(answer, "holder"));
 }

@@ -1,7 +1,6 @@
 import { randomName } from "../../base/encoding.ts";
-import { nullOn } from "../../base/errors.ts";
+import { NotDoneError, nullOn } from "../../base/errors.ts";
 import { keyBytes, type Value } from "../../base/values.ts";
-import { warnOnce } from "../../base/warnings.ts";
 import { putValue } from "../../calls/keys/put.ts";
 import type { StreamedValue } from "../../calls/large/source.ts";
 import type { PutOptions } from "../../calls/shared/options.ts";
@@ -34,8 +33,8 @@ async function firstKey(caller: Caller, prefix: string, name: string, options: P
     .call({ ...request, body: keyBytes(name) }, options)
     .catch(nullOn("method_not_allowed"));
   if (answer === null) {
-    warnOnce("this cluster adds a job for each enqueue with the same idempotency key: upgrade it");
-    return `${prefix}${name}`;
+    const message = "this node cannot add a job only once: upgrade it, or omit the idempotency key";
+    throw new NotDoneError({ code: "upgrade_pending", message });
   }
   return text(parseDocument(answer.body)["key"]);
 }

@@ -167,7 +167,7 @@ export class Job extends Lock {
    * that has taken the job. They wait for the user's rate limit until `signal` is aborted.
    */
   finish(writes: readonly Operation[] = []): Promise<void> {
-    this.#finishing = this.#finish(writes).finally(() => {
+    this.#finishing = this.#caller.keepOpenFor(this.#finish(writes)).finally(() => {
       this.#finishing = null;
     });
     return this.#finishing;
@@ -196,7 +196,7 @@ export class Job extends Lock {
    * lost answer, it may reject with `lock_lost` and an unknown outcome, though the job is deleted.
    */
   static finishRepeatably(job: Job): Promise<void> {
-    return job.#delete("repeatable");
+    return job.#caller.keepOpenFor(job.#delete("repeatable"));
   }
 
   async #delete(kind: FinishKind): Promise<void> {
@@ -212,7 +212,8 @@ export class Job extends Lock {
    */
   fail(error: unknown, options: FailOptions = {}): Promise<FailResult> {
     // If the report is lost, the claim must expire. A release would not count as an attempt.
-    const result = this.#fail(errorText(error), options).finally(() => this.end());
+    const reporting = this.#caller.keepOpenFor(this.#fail(errorText(error), options));
+    const result = reporting.finally(() => this.end());
     this.#failure = { error, result };
     return result;
   }

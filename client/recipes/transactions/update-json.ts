@@ -1,7 +1,6 @@
 /** Values that are always JSON, and their read-modify-write. */
 import { bytesOf, jsonInPlaceOf, jsonOf, jsonType } from "../../base/values.ts";
 import type { Entry, Key, Value } from "../../base/values.ts";
-import { warnOnce } from "../../base/warnings.ts";
 import { isStreamed } from "../../calls/large/source.ts";
 import type { PutOptions, UpdateJsonOptions } from "../../calls/shared/options.ts";
 import type { Caller } from "../../connection/caller.ts";
@@ -22,20 +21,18 @@ export function parseEntry<T>(entry: Entry | null): T | undefined {
 }
 
 /**
- * Returns the value and the options with which `update` replaces an entry. They are those of a put,
- * but JSON in place of JSON keeps its unchanged parts, and a content type of JSON.
+ * Returns the value and the options with which `update` replaces an entry. The key keeps its time
+ * to live. JSON in place of JSON keeps its unchanged parts, and a content type of JSON.
  */
 export function replacementOf(
   entry: Entry | null,
   value: Value,
-  options: PutOptions,
+  given: PutOptions,
 ): [Value, PutOptions] {
+  const options = { ...given, ttl: given.ttl ?? "keep" };
   if (entry === null) {
     // A node refuses `keep` for a new key.
     return [value, options.ttl === "keep" ? { ...options, ttl: "none" } : options];
-  }
-  if (entry.expiresInMs !== null && options.ttl === undefined) {
-    warnOnce('update removes the time to live of a key; pass ttl: "keep" or ttl: "none"');
   }
   if (typeof value === "string" || bytesOf(value) !== null || isStreamed(value)) {
     return [value, options];

@@ -1,6 +1,6 @@
 import { NotDoneError } from "../../base/errors.ts";
 import type { PutResult } from "../../base/operations.ts";
-import { milliseconds, now, unlessAborted } from "../../base/time.ts";
+import { milliseconds, now } from "../../base/time.ts";
 import type { Entry, Key, Value } from "../../base/values.ts";
 import type { CasResult, PutOptions } from "../../calls/shared/options.ts";
 import { signalsOf, type Caller } from "../../connection/caller.ts";
@@ -39,7 +39,7 @@ export async function untilSwapped(
         continue;
       }
       const value = await latch.during(() =>
-        unlessAborted(Promise.resolve(change(entry)), signals),
+        caller.waitForProgram(Promise.resolve(change(entry)), options),
       );
       const result = await latch.commit(answers.ofWrite(swap(entry, value)));
       if (result.swapped) {

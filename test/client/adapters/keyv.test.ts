@@ -135,8 +135,7 @@ test("cache-manager answers as with its store in memory", (context) => {
   return compare(context, 20, play, 3);
 });
 
-test("Two Keyv 5 with one store keep their keys apart", async (context) => {
-  const warn = context.mock.method(console, "warn", () => {});
+test("Two Keyv 5 with one store keep their keys apart", async () => {
   const client = memoryClient();
   const store = new KeyvFlotilla(client);
   const first = new Keyv(store, { namespace: "a" });
@@ -147,9 +146,8 @@ test("Two Keyv 5 with one store keep their keys apart", async (context) => {
   assert.equal(await first.delete("k"), true);
   assert.equal(await new Keyv(new KeyvFlotilla(client), { namespace: "a" }).has("k"), false);
   const bare = new Keyv(store, { namespace: "c", useKeyPrefix: false, throwOnErrors: true });
-  await bare.set("k", 3);
-  assert.deepEqual([await bare.get("k"), await second.get("k")], [3, 2]);
-  assert.match(String(warn.mock.calls[0]?.arguments), /a store of its own/);
+  await assert.rejects(bare.set("k", 3), /a store of its own/);
+  assert.equal(await second.get("k"), 2);
 });
 
 test("A shared store finds the keys that 0.4.0 has put into the last namespace", async () => {

@@ -234,10 +234,8 @@ test("A touch keeps the digits that another language has written", async () => {
   assert.equal((await client.get("sessions/a"))?.text(), textWith(cookie));
 });
 
-test("A store warns that a ttl of 0 does not mean forever", (context) => {
-  const { mock } = context.mock.method(console, "warn", () => {});
-  fastifySessionStore(memoryClient(), { ttl: 0 });
-  assert.match(String(mock.calls[0]?.arguments[0]), /ends at once/);
+test("A store refuses a ttl of 0, which does not mean forever", () => {
+  assert.throws(() => fastifySessionStore(memoryClient(), { ttl: 0 }), /ends at once/);
 });
 
 test("An id may be a number, and a value that is no session is not counted", async () => {

@@ -94,20 +94,14 @@ test("The client", async (context) => {
     assert.equal(writes, 0);
   });
 
-  // The client prints each warning only once, so this test precedes other empty streams.
-  await context.test("refuses any stream without bytes if asked, and else warns", async (own) => {
-    const warn = own.mock.method(console, "warn", () => {});
+  await context.test("refuses any stream without bytes, unless it is allowed", async () => {
     const used = streams.node();
     await text(used);
     const wrapped = () => Readable.toWeb(used) as ReadableStream<Uint8Array>;
     for (const value of [wrapped(), wrapped]) {
-      await assert.rejects(silent.put("k", value, { allowEmpty: false }), /no bytes/);
+      await assert.rejects(silent.put("k", value), /no bytes.*allowEmpty/);
     }
-    await client.put("emptied", wrapped());
     await client.put("emptied", wrapped(), { allowEmpty: true });
-    assert.equal(warn.mock.callCount(), 0);
-    await client.put("emptied", wrapped());
-    assert.match(String(warn.mock.calls[0]?.arguments[0]), /has replaced a value/);
   });
 
   await context.test("refuses the stream of a file handle that is at its end", async () => {

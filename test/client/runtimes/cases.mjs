@@ -306,7 +306,11 @@ const steps = {
     await view.put("k", "new");
     await new Promise((resolve) => setTimeout(resolve, 4000));
     const { mirror, lock } = kept;
-    same(mirror.isConnected, [...mirror].length === 1);
+    if (mirror.isConnected) {
+      same(mirror.size, 1);
+    } else {
+      same((await failureOf(Promise.resolve().then(() => mirror.size))).code, "closed");
+    }
     same(lock.signal.aborted || (await view.holder("l")) !== null, true);
     await Promise.all([mirror.close(), lock.release()]);
   },

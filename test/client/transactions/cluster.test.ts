@@ -174,6 +174,23 @@ const commits: Cases = {
 };
 
 const others: Cases = {
+  async "a mirror shows the changes of one shard together"({ client }) {
+    const keys = ["{flags}host", "{flags}password"];
+    const set = (value: string) =>
+      client.transaction((tx) => [...keys, "{flags}other"].forEach((key) => tx.put(key, value)));
+    await set("0");
+    const seen = new Set<string>();
+    await using mirror = await client.mirror({
+      key: keys,
+      onChange: () => seen.add(keys.map((key) => mirror.get(key)?.text()[0]).join()),
+    });
+    // A long value ends a read of the shard's changes.
+    await set("1");
+    await set("2".padEnd(40_000));
+    await eventually("the last change", limits.stepMs, async () => seen.has("2,2") || null);
+    assert.deepEqual([...seen], ["1,1", "2,2"]);
+  },
+
   async "a worker that stops in the middle of a job gives it back"({ client }) {
     await client.enqueue("{stop}jobs/", "half done");
     const stop = new AbortController();

@@ -97,10 +97,10 @@ test("mistakes are refused, and nothing is sent", async (context) => {
   assert.deepEqual(keys, []);
 });
 
-test("closing the client ends a transaction whose function hangs", async (context) => {
+test("closing the client leaves a function that hangs to its timeout", async (context) => {
   const { client } = await scripted(context);
-  const hanging = client.transaction(() => new Promise(() => {}), { timeout: "1d" });
-  await Promise.all([assert.rejects(hanging, { applied: "no" }), client.close()]);
+  const hanging = client.transaction(() => new Promise(() => {}), { timeout: 50 });
+  await Promise.all([assert.rejects(hanging, { code: "timeout", applied: "no" }), client.close()]);
 });
 
 test("pauses grow with conflicts, and shrink towards the deadline", () => {
