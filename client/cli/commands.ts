@@ -172,7 +172,8 @@ const keyCommands: readonly (CommandDescription | LocalCommandDescription)[] = [
       "--on-conflict <action>": "for keys that exist: overwrite (the default), skip or fail",
       "--dry-run": "check the file and count its keys, but store nothing",
       "--skip <n>": "leave out the first n keys, to continue an import that has failed",
-      "--partial": "accept a file that was cut off, or lacks keys or all values",
+      "--partial":
+        "accept a file that was cut off, or lacks keys or all values; or an etcd that changes",
       "--drop-leases": "store the leased keys of an etcd file, which then never expire",
       "--drop-fields": "leave out unknown fields and columns, flags and metadata",
       "--from-etcd <address>": "copy the etcd that runs at this address, instead of a file",

@@ -141,12 +141,21 @@ test("a running etcd moves into Flotilla, and on through a backup", { skip }, as
 
   await context.test("a namespace gets one revision of etcd, and only once", async () => {
     const busy = await interfering(context, etcd.url, () => etcd.put("twice", "too late"));
-    const said = await from(busy, 0, "--namespace", "shop");
-    assert.match(said, /the copy lacks the changes after revision 45\n43 keys and 2 leases stored/);
+    const said = await from(busy, 0, "--namespace", "shop", "--partial");
+    assert.match(said, /^43 keys and 2 leases stored .* as of revision 45/);
     assert.match(
       await from(etcd.url, 1, "--namespace", "shop"),
       /written to.*\nNothing was stored/,
     );
+  });
+
+  await context.test("an etcd that changes meanwhile fails the import", async () => {
+    const busy = () => interfering(context, etcd.url, () => etcd.put("twice", "later"));
+    const refusal = /would lack the changes after revision \d+: stop its writers, or add --partial/;
+    assert.match(await from(await busy(), 1, "--namespace", "half"), refusal);
+    assert.partialDeepStrictEqual(await namespace("GET", "half"), { state: "loading" });
+    assert.match(await from(await busy(), 1, "--prefix", "busy/"), refusal);
+    await flotilla(0, "del", "--prefix", "busy/", "--yes");
   });
 
   await context.test("a compaction ends the import, and says how to go on", async () => {

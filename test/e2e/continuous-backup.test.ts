@@ -330,7 +330,7 @@ test("a standby follows through restarts and a gap, and is promoted", async (con
   await archived();
   assert.equal((await source.chains()).length, 2);
   assert.match(await flotilla(0, "backups", target), /GAP/);
-  const versions = await flotilla(0, "history", "lost", "--from", target, "--output=table");
+  const versions = await flotilla(1, "history", "lost", "--from", target, "--output=table");
   assert.match(versions, /put .*\n.* absent [^]*a gap from/);
   await first.catchesUp();
 

@@ -82,11 +82,10 @@ export async function history(input: Input): Promise<void> {
   }
   const line = lineOf(archive, cluster);
   const problems = line.flatMap(({ problems }) => problems);
-  const warnings = line.flatMap(({ warnings }) => warnings);
   const rows: string[][] = [];
   let count = 0;
   const stretches = line.flatMap(({ stretches }) => stretches);
-  const versions = versionsSince(stretches, query, sinceMs, { problems, warnings });
+  const versions = versionsSince(stretches, query, sinceMs, problems);
   for await (const [{ atMs, change, revision, entry }, clusterId] of versions) {
     const at = new Date(atMs).toISOString();
     count += 1;
@@ -107,7 +106,6 @@ export async function history(input: Input): Promise<void> {
   if (rows.length > 0) {
     await printTable(["time", "change", "revision", "value"], rows);
   }
-  warnings.forEach((warning) => note(`Warning: ${warning}.`));
   if (problems.length > 0) {
     throw new Error(["the list may lack versions:", ...problems].join("\n"));
   }
@@ -121,21 +119,21 @@ async function* versionsSince(
   all: ChainPart["stretches"],
   query: KeyQuery,
   sinceMs: number,
-  { problems, warnings }: Record<"problems" | "warnings", string[]>,
+  problems: string[],
 ): AsyncGenerator<readonly [Version, string]> {
   const isoTime = (ms: number): string => new Date(ms).toISOString();
   // A stretch after one that reaches the time is later, even if its clock denies that.
   const reaching = all.findIndex(({ untilMs }) => untilMs >= sinceMs);
   const stretches = all.slice(reaching);
   if (reaching === -1 && stretches[0] !== undefined) {
-    warnings.push(`the continuous backup ends at ${isoTime(stretches[0].untilMs)}, before --since`);
+    problems.push(`the continuous backup ends at ${isoTime(stretches[0].untilMs)}, before --since`);
   }
   let exists = false;
   for (const stretch of stretches) {
     const [before, base] = [all[all.indexOf(stretch) - 1], stretch.bases[0]?.manifest];
     if (before && base && (stretch !== stretches[0] || takenAtMs(base) > sinceMs)) {
       const times = `from ${isoTime(before.untilMs)} to ${base.taken_at}`;
-      warnings.push(`the continuous backup has a gap ${times}, whose changes are not listed`);
+      problems.push(`the continuous backup has a gap ${times}; a later --since avoids it`);
     }
     try {
       for await (const version of versionsIn(stretch, query, sinceMs, problems)) {
@@ -181,7 +179,6 @@ function lineOf(archive: Archive, given: string | undefined) {
 interface ChainPart {
   readonly stretches: readonly (Stretch & { readonly untilMs: number })[];
   readonly problems: readonly string[];
-  readonly warnings: readonly string[];
 }
 
 function partOf(survey: ScannedChain, last: number): ChainPart {
@@ -202,14 +199,15 @@ function partOf(survey: ScannedChain, last: number): ChainPart {
         untilMs: Math.max(0, ...times),
       };
     });
-  const problems = [...survey.problems].flatMap(([number, text]) => (number <= last ? text : []));
-  const warnings = survey.stretches
+  const damaged = [...survey.problems].flatMap(([number, text]) => (number <= last ? text : []));
+  const unreached = survey.stretches
     .filter(({ first, bases }) => first <= last && bases.length === 0)
     .map(
       ({ chain, first, last }) =>
-        `no base reaches the segments ${first} to ${last} of ${chain.name}, whose changes are not listed`,
+        `no base reaches the segments ${first} to ${last} of ${chain.name}`,
     );
-  return { stretches: stretches.filter(({ bases }) => bases.length > 0), problems, warnings };
+  const problems = [...damaged, ...unreached];
+  return { stretches: stretches.filter(({ bases }) => bases.length > 0), problems };
 }
 
 /** Returns the last usable base before a time, or else the first, and its version of the key. */

@@ -26,10 +26,11 @@ export async function load(input: Input, connection: Connection): Promise<void> 
   const stop = new AbortController();
   const etcd = input.text("fromEtcd") === undefined ? null : new EtcdGateway(input, stop.signal);
   const namespace = input.text("namespace");
+  const warnings = new Set<string>();
   const importer =
     etcd !== null && namespace !== undefined
       ? new NamespaceImport(input, connection.caller, etcd, namespace)
-      : new Import(input, connection, etcd, stop.signal);
+      : new Import(input, connection, etcd, stop.signal, warnings);
   let received: NodeJS.Signals | null = null;
   const onSignal = (signal: NodeJS.Signals): void => {
     // A second signal ends the process at once.
@@ -40,12 +41,12 @@ export async function load(input: Input, connection: Connection): Promise<void> 
   endSignals.forEach((each) => process.on(each, onSignal));
   try {
     await importer.run(isDry);
-    importer.warnings.forEach((warning) => note(warning));
+    warnings.forEach((warning) => note(warning));
     importer.report(isDry);
   } catch (error) {
     const { code, text } = describeFailure(error);
     const message = `${text}\n${importer.state()}`;
-    importer.warnings.forEach((warning) => note(warning));
+    warnings.forEach((warning) => note(warning));
     if (received === null) {
       throw new Exit(code, message);
     }
@@ -67,10 +68,7 @@ function checkOptions(input: Input): void {
   if (input.args[0] !== undefined) {
     throw new UsageError("give either a file or --from-etcd");
   }
-  input.refuse(
-    ["format", "skip", "partial", "dropLeases", "dropFields"],
-    "is for files, not for --from-etcd",
-  );
+  input.refuse(["format", "skip", "dropLeases", "dropFields"], "is for files, not for --from-etcd");
   if (input.text("namespace") !== undefined) {
     input.refuse(["prefix", "onConflict"], "is for native keys, not for --namespace");
   }
@@ -78,9 +76,9 @@ function checkOptions(input: Input): void {
 
 /** One import: a pass that checks the file, if it can be read twice, and a pass that writes. */
 class Import {
-  readonly warnings = new Set<string>();
   readonly #source: FileSource | EtcdSource;
   readonly #isJson: boolean;
+  readonly #mayBeOld: boolean;
   readonly #target: ImportTarget;
   readonly #onConflict: OnConflict;
   readonly #skip: number;
@@ -91,8 +89,15 @@ class Import {
   #writing: ImportPass | null = null;
   #last: ImportPass | null = null;
 
-  constructor(input: Input, connection: Connection, etcd: EtcdGateway | null, signal: AbortSignal) {
+  constructor(
+    input: Input,
+    connection: Connection,
+    etcd: EtcdGateway | null,
+    signal: AbortSignal,
+    warnings: Set<string>,
+  ) {
     this.#isJson = formatOf(input) === "json";
+    this.#mayBeOld = input.has("partial") || input.has("dryRun");
     this.#format = fileFormatOf(input.text("format"));
     this.#onConflict = onConflictOf(input.text("onConflict"));
     this.#skip = input.count("skip", 0);
@@ -101,8 +106,8 @@ class Import {
     this.#signal = signal;
     const { name } = this.#source;
     const warn = (text: string): void => {
-      if (this.warnings.size < warningsMax) {
-        this.warnings.add(`warning: ${name}: ${text}`);
+      if (warnings.size < warningsMax) {
+        warnings.add(`warning: ${name}: ${text}`);
       }
     };
     const drops = { dropsLeases: input.has("dropLeases"), dropsFields: input.has("dropFields") };
@@ -238,7 +243,7 @@ class Import {
     const context = { ...this.#context, keepsLarge: isWriting };
     const items =
       source instanceof EtcdSource
-        ? source.items(isWriting ? context.warn : null)
+        ? source.items(this.#mayBeOld)
         : readItems(source.chunks(this.#signal), this.#format, context);
     for await (const item of items) {
       this.#signal.throwIfAborted();

@@ -22,7 +22,6 @@ import { EtcdSnapshot, type EtcdKey } from "./snapshot.ts";
  * checks that everything fits, so that a refusal leaves nothing behind.
  */
 export class NamespaceImport {
-  readonly warnings = new Set<string>();
   readonly #input: Input;
   readonly #caller: Caller;
   readonly #gateway: EtcdGateway;
@@ -56,15 +55,14 @@ export class NamespaceImport {
     });
     await sender.check();
     await this.#check(snapshot);
-    if (!isDry) {
-      this.#sender = sender;
-      await this.#copy(snapshot, sender);
+    if (isDry) {
+      return;
     }
-    const warning = await snapshot.warning();
-    if (warning !== null) {
-      this.warnings.add(`warning: ${this.#gateway.name}: ${warning}`);
-    }
-    await this.#sender?.end(revision);
+    await this.#checkIsLatest(snapshot);
+    this.#sender = sender;
+    await this.#copy(snapshot, sender);
+    await this.#checkIsLatest(snapshot);
+    await sender.end(revision);
   }
 
   report(isDry: boolean): void {
@@ -83,6 +81,12 @@ export class NamespaceImport {
   /** Says after a failure what was stored, and how to continue. */
   state(): string {
     return this.#sender?.hasBegun === true ? this.#sender.advice() : "Nothing was stored.";
+  }
+
+  async #checkIsLatest(snapshot: EtcdSnapshot): Promise<void> {
+    if (!this.#input.has("partial")) {
+      await snapshot.checkIsLatest();
+    }
   }
 
   /** Reads all keys and leases, and throws unless the namespace can hold them. */

@@ -19,9 +19,9 @@ export class EtcdSource {
   /**
    * Yields all keys. The remaining time of a lease becomes the time to live of its keys.
    *
-   * @param warn is called at the end if etcd has changed meanwhile
+   * @param mayBeOld whether etcd may have changed at the end
    */
-  async *items(warn: ((text: string) => void) | null): AsyncGenerator<ImportItem> {
+  async *items(mayBeOld: boolean): AsyncGenerator<ImportItem> {
     const snapshot = (this.#snapshot ??= await EtcdSnapshot.take(this.#gateway));
     for await (const keys of snapshot.pages()) {
       const leases = await snapshot.leases(keys.map(({ lease }) => lease));
@@ -37,9 +37,8 @@ export class EtcdSource {
         };
       }
     }
-    const warning = warn === null ? null : await snapshot.warning();
-    if (warning !== null) {
-      warn?.(warning);
+    if (!mayBeOld) {
+      await snapshot.checkIsLatest();
     }
   }
 }

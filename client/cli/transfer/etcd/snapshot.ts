@@ -91,12 +91,13 @@ export class EtcdSnapshot {
     return found;
   }
 
-  /** Returns a warning if etcd has changed since the snapshot, otherwise null. */
-  async warning(): Promise<string | null> {
+  /** Throws if etcd has changed since the snapshot. */
+  async checkIsLatest(): Promise<void> {
     const { revision } = await EtcdSnapshot.take(this.#gateway);
-    return revision === this.revision
-      ? null
-      : `it has gone on to revision ${revision}, and the copy lacks the changes after revision ${this.revision}`;
+    if (revision !== this.revision) {
+      const lack = `has gone on to revision ${revision}, and the copy would lack the changes after revision ${this.revision}`;
+      throw new Error(`${this.#gateway.name} ${lack}: stop its writers, or add --partial`);
+    }
   }
 
   /** Resolves to null if the page is too large. */
