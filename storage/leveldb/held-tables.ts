@@ -12,6 +12,7 @@ import {
 import { readdir, readFile, rm, unlink } from "node:fs/promises";
 import { join } from "node:path";
 import { assert } from "../../cluster/assert.ts";
+import { codeOf } from "../../cluster/errors.ts";
 import type { KeyRange } from "../disk/database.ts";
 import { LevelDatabase } from "../disk/level-database.ts";
 import { logBlockBytes, readLevelLog } from "./level-log.ts";
@@ -36,6 +37,8 @@ export interface TableEvents {
   readonly onChange: (change: TableChange) => void;
   /** Called with a key whose versions a compaction has written to two tables. */
   readonly onSplit: (key: Uint8Array) => void;
+  /** Called if a table can be neither linked nor opened. */
+  readonly onUnheld: (error: unknown) => void;
 }
 
 /**
@@ -47,6 +50,8 @@ export class HeldTables {
   readonly levels = new TableLevels();
   readonly #store: string;
   readonly #events: TableEvents;
+  /** The descriptors of the tables that could not be linked, by the numbers of the tables. */
+  readonly #files = new Map<number, number>();
   #manifest: { readonly file: number; readonly path: string } | null = null;
   /** Offset in the manifest at which the next record begins. */
   #end = 0;
@@ -100,12 +105,14 @@ export class HeldTables {
 
   /** Frees the space of a table that a compaction has read. Never rejects. */
   release(table: HeldTable): Promise<void> {
+    this.#closeFile(table.number);
     // The next start deletes a link that could not be deleted now.
     return unlink(this.#linkOf(table)).catch(() => {});
   }
 
   /** Stops following. The links stay. */
   detach(): void {
+    this.#files.forEach((_, number) => this.#closeFile(number));
     if (this.#manifest !== null) {
       closeSync(this.#manifest.file);
       this.#manifest = null;
@@ -130,8 +137,30 @@ export class HeldTables {
       linkSync(original, link);
       return link;
     } catch {
-      // The table is gone already, the disk is full, or the file system has no hard links.
-      return original;
+      // The disk is full, or the file system has no hard links.
+      return this.#keepOpen(table.number, original);
+    }
+  }
+
+  #keepOpen(number: number, path: string): string {
+    try {
+      const file = openSync(path, "r");
+      this.#files.set(number, file);
+      return `/dev/fd/${file}`;
+    } catch (error) {
+      // A compaction may have read the new table already, from the system's cache.
+      if (codeOf(error) !== "ENOENT") {
+        this.#events.onUnheld(error);
+      }
+      return path;
+    }
+  }
+
+  #closeFile(number: number): void {
+    const file = this.#files.get(number);
+    if (file !== undefined) {
+      this.#files.delete(number);
+      closeSync(file);
     }
   }
 }

@@ -1,5 +1,6 @@
 import { closeSync, openSync, read } from "node:fs";
 import { promisify } from "node:util";
+import { codeOf } from "../../cluster/errors.ts";
 import { type BlockHandle, blockTrailerBytes, tablePath } from "./table-checker.ts";
 import type { HeldTable } from "./table-levels.ts";
 
@@ -28,8 +29,11 @@ export class OpenTables {
       }
       try {
         file = openSync(path, "r");
-      } catch {
-        // Somebody may have deleted the second link.
+      } catch (error) {
+        if (codeOf(error) !== "ENOENT") {
+          throw error;
+        }
+        // Somebody has deleted the second link.
         file = openSync(tablePath(this.#store, { number }), "r");
       }
       this.#files.set(number, file);

@@ -5,7 +5,7 @@ import type { LiveTable } from "./level-manifest.ts";
 
 /** A table whose file stays readable after LevelDB has deleted it. */
 export interface HeldTable extends LiveTable {
-  /** The second link. On a file system without hard links, it is LevelDB's own file. */
+  /** The second link. If there is none, it names an open descriptor of the file. */
   readonly path: string;
 }
 

@@ -56,8 +56,8 @@ export class TableVerifier implements ReadVerifier {
   #retired: HeldTable[] = [];
   /** Their number when the deleted ones were last sorted out. */
   #retiredKept = 0;
-  /** Why copied damage could not be recorded. The links then stay, for the next start. */
-  #unrecorded: Error | null = null;
+  /** Why damage could not be sought or recorded. The links then stay, for the next start. */
+  #failure: Error | null = null;
   #isClosed = false;
 
   constructor(options: TableVerifierOptions) {
@@ -75,6 +75,7 @@ export class TableVerifier implements ReadVerifier {
         this.#verified.add(change);
       },
       onSplit: options.onSplit,
+      onUnheld: (error) => (this.#failure ??= storeFailure("keeping a table open", error)),
     });
   }
 
@@ -99,8 +100,8 @@ export class TableVerifier implements ReadVerifier {
   /** Call periodically, because LevelDB compacts by itself. Throws if the node must stop. */
   tick(): void {
     this.#tables.follow();
-    if (this.#unrecorded !== null) {
-      throw this.#unrecorded;
+    if (this.#failure !== null) {
+      throw this.#failure;
     }
     // An open file would keep the space of a table that LevelDB has deleted.
     this.#retired.forEach(({ number }) => this.#copies.files.close(number));
@@ -154,12 +155,12 @@ export class TableVerifier implements ReadVerifier {
     const { levels } = this.#verified;
     const hash = bloomHash(key);
     for (const table of levels.holding(key)) {
-      if (this.#copies.find(table) === undefined) {
+      const isListed = (): boolean => !this.#isClosed && levels.get(table.number) !== null;
+      if (isListed() && this.#copies.find(table) === undefined) {
         const size = Math.ceil(rootsShare * table.bytes);
         await readIntoCache(table.path, { offset: table.bytes - size, size });
       }
-      const isListed = !this.#isClosed && levels.get(table.number) !== null;
-      const block = isListed ? this.#copies.load(table).blockOf(key, hash) : null;
+      const block = isListed() ? this.#copies.load(table).blockOf(key, hash) : null;
       if (block !== null) {
         return readIntoCache(table.path, block);
       }
@@ -241,7 +242,7 @@ export class TableVerifier implements ReadVerifier {
       this.#isClosed = true;
       this.#copies.clear();
       this.#tables.detach();
-      if (this.#unrecorded === null) {
+      if (this.#failure === null) {
         await this.#tables.releaseAll();
       }
     }
@@ -294,8 +295,13 @@ export class TableVerifier implements ReadVerifier {
       try {
         yield* this.#copies.load(table).ofAll(table);
       } catch (error) {
-        // Without a second link, the file may be gone. That is no damage.
-        this.#copied(inputs, this.#damageIn(table, error));
+        const why = this.#damageIn(table, error);
+        this.#copied(inputs, why);
+        // A table that is gone was compacted as soon as it was written.
+        if (why === undefined && codeOf(error) !== "ENOENT") {
+          this.#failure ??= storeFailure(`verifying ${this.#nameOf(table)}`, error);
+          this.lost.add({ ...spanOf(inputs), why: this.#failure.message });
+        }
       }
     }
   }
@@ -310,7 +316,7 @@ export class TableVerifier implements ReadVerifier {
     try {
       this.#options.damage.copied(range);
     } catch (error) {
-      this.#unrecorded ??= storeFailure("recording damage", error);
+      this.#failure ??= storeFailure("recording damage", error);
     }
   }
 
@@ -327,6 +333,6 @@ export class TableVerifier implements ReadVerifier {
       this.#retired = this.#retired.filter((each) => !deleted.has(each));
       this.#retiredKept = this.#retired.length;
     }
-    return this.#unrecorded === null ? this.#tables.release(table) : Promise.resolve();
+    return this.#failure === null ? this.#tables.release(table) : Promise.resolve();
   }
 }

@@ -1,7 +1,8 @@
 import assert from "node:assert/strict";
 import { createHash, randomBytes } from "node:crypto";
-import { readFileSync } from "node:fs";
+import fs, { readFileSync } from "node:fs";
 import { cp, open, readdir, readFile } from "node:fs/promises";
+import { syncBuiltinESMExports } from "node:module";
 import { join } from "node:path";
 import { test, type TestContext } from "node:test";
 import { NodeId } from "../../cluster/types.ts";
@@ -346,3 +347,63 @@ test("copied damage that cannot be recorded stops the node, and is found at the 
   await directory.close();
   await assert.rejects(DataDirectory.open(options), /earlier damage has destroyed keys/);
 });
+
+const failingCalls = [
+  ["linkSync", "EPERM"],
+  ["linkSync", "ENOSPC"],
+  ["mkdirSync", "ENOSPC"],
+  ["openSync", "EMFILE"],
+  ["openSync", "ENOMEM"],
+  ["readSync", "ENOMEM"],
+] as const;
+
+for (const [call, code] of failingCalls) {
+  for (const isDamaged of [true, false]) {
+    const outcome = isDamaged ? "hides no damage" : "loses nothing";
+    test(`a compaction ${outcome} if ${call} fails with ${code}`, async (context) => {
+      const original = fs[call];
+      const isLinking = call === "linkSync" || call === "mkdirSync";
+      const fail = () => {
+        context.mock.method(fs, call, (...all) => {
+          const target = call === "readSync" ? new Error().stack : String(all[0]) + all[1];
+          if (/held\b(?!-)|table-map/.test(target)) {
+            throw Object.assign(new Error(code), { code });
+          }
+          return original(...all);
+        });
+        syncBuiltinESMExports();
+      };
+      const recover = () => {
+        context.mock.restoreAll();
+        syncBuiltinESMExports();
+      };
+      context.after(recover);
+      if (isLinking) {
+        fail();
+      }
+      const { options, directory, level, expected, path } = await twoTables(context);
+      directory.verifier.follow();
+      if (isDamaged) {
+        await flip(path, (await readFile(path)).indexOf(valueOf("1 57", false)) - 9, 6);
+      }
+      if (!isLinking) {
+        fail();
+      }
+      await level.tables.compact();
+      recover();
+      if (isDamaged || !isLinking) {
+        assert.throws(() => level.getSync(keyOf(57)), DamagedRead);
+      }
+      if (!isLinking) {
+        assert.throws(() => directory.verifier.tick(), new RegExp(code));
+      }
+      await directory.close();
+      if (isDamaged) {
+        return assert.rejects(DataDirectory.open(options), /earlier damage has destroyed keys/);
+      }
+      const again = await DataDirectory.open(options);
+      assert.ok(expected.get(57).equals(again.levels.state.getSync(keyOf(57))));
+      await again.close();
+    });
+  }
+}
