@@ -11,6 +11,7 @@ export const arrows: Readonly<Record<string, readonly string[]>> = {
   "cluster/errors.ts": [],
   "cluster/halt.ts": [],
   "cluster/plural.ts": [],
+  "cluster/text-file.ts": [],
   "cluster/in-flight.ts": [],
   "cluster/feature-level.ts": [],
   "cluster/jumps.ts": ["cluster/feature-level.ts"],
@@ -43,12 +44,12 @@ export const arrows: Readonly<Record<string, readonly string[]>> = {
     "cluster/feature-level.ts",
     "cluster/raft/",
     "cluster/multiraft/",
-    "cluster/diagnosis/",
     "proto/",
   ],
   "storage/": [
     "cluster/errors.ts",
     "cluster/plural.ts",
+    "cluster/text-file.ts",
     "cluster/jumps.ts",
     "cluster/types.ts",
     "cluster/assert.ts",
@@ -63,6 +64,7 @@ export const arrows: Readonly<Record<string, readonly string[]>> = {
   // The client finds the shard of a key itself, with the same code as the server.
   "client/": [
     "cluster/errors.ts",
+    "cluster/text-file.ts",
     "cluster/types.ts",
     "cluster/assert.ts",
     "cluster/feature-level.ts",
@@ -78,6 +80,7 @@ export const arrows: Readonly<Record<string, readonly string[]>> = {
     "cluster/errors.ts",
     "cluster/halt.ts",
     "cluster/plural.ts",
+    "cluster/text-file.ts",
     "cluster/types.ts",
     "cluster/jumps.ts",
     "cluster/feature-level.ts",

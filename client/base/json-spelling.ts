@@ -228,7 +228,8 @@ function isContainer({ text }: Pick<Spelling, "text">): boolean {
   return text === "[" || text === "{";
 }
 
-function isNumber(token: string): boolean {
+/** Returns whether a token is a number. */
+export function isNumber(token: string): boolean {
   return /^[-\d]/.test(token);
 }
 

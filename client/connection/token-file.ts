@@ -1,3 +1,4 @@
+import { decodeText } from "../../cluster/text-file.ts";
 import { now, soon } from "../base/time.ts";
 
 /** Time for which a file may be missing or empty while a program replaces it. */
@@ -10,12 +11,8 @@ const gapMsMax = 10_000;
 export function tokenFile(path: string): () => string {
   const absolute = process.getBuiltinModule("node:path").resolve(path);
   const read = (): string => {
-    const bytes = process.getBuiltinModule("node:fs").readFileSync(absolute, "latin1");
-    // A token is ASCII, so UTF-16 only adds zero bytes.
-    const token = bytes
-      .replace(/^(\xef\xbb\xbf|\xff\xfe|\xfe\xff)/, "")
-      .replaceAll("\0", "")
-      .trim();
+    const bytes = process.getBuiltinModule("node:fs").readFileSync(absolute);
+    const token = decodeText(bytes, path).trim();
     if (!/^[\x21-\x7e]*$/.test(token)) {
       throw new Error(`${path} must contain one token and nothing else`);
     }

@@ -1,6 +1,5 @@
 import { createHmac, timingSafeEqual } from "node:crypto";
 import { readFile } from "node:fs/promises";
-import { fileKindOf } from "../diagnosis/file-kind.ts";
 
 /** Length of the random nonce that each end adds to a proof, so that it cannot be replayed. */
 export const nonceBytes = 32;
@@ -45,12 +44,7 @@ export class ClusterSecret {
     } catch (cause) {
       throw new Error(`the cluster secret cannot be read from ${path}`, { cause });
     }
-    try {
-      return ClusterSecret.parse(bytes.toString(), path);
-    } catch (cause) {
-      const kind = fileKindOf(bytes);
-      throw kind === null ? cause : new Error(`${path} is ${kind.name}, not a cluster secret`);
-    }
+    return ClusterSecret.parse(bytes.toString(), path);
   }
 
   /**

@@ -1,8 +1,6 @@
-import { createReadStream } from "node:fs";
 import { stat } from "node:fs/promises";
 import { basename, dirname } from "node:path";
-import { buffer } from "node:stream/consumers";
-import { fileHeadBytes, fileKindOf, shellWord } from "../../cluster/diagnosis/file-kind.ts";
+import { shellWord } from "../../cluster/diagnosis/shell-word.ts";
 import { type Inventory, takeInventory } from "./archive/inventory.ts";
 import { isBelowFile, isLeftover } from "./files/catalog.ts";
 import { manifestFile } from "./files/manifest.ts";
@@ -66,41 +64,19 @@ export function contentHint({ files, folders }: TargetListing): string {
     : `. Its folders are ${names.slice(0, foldersMax).join(", ")}${more}`;
 }
 
-/** Returns why a target is no folder: it does not exist, or it is a file of some kind. */
+/** Returns why a target is no folder: it does not exist, or it is a file. */
 export async function explainNoFolder(target: Target, signal?: AbortSignal): Promise<string> {
   const { name } = target;
   if (basename(name) === manifestFile || isLeftover(basename(name))) {
     return `${name} is a file of a backup: name its folder, ${dirname(name)}`;
   }
-  const head = await firstBytesOf(target, signal).catch(() => null);
-  if (head === null) {
-    return `there is no backup at ${name}: it does not exist`;
-  }
-  const kind = fileKindOf(head, name);
-  const file = name.startsWith("s3://") ? "FILE" : shellWord(name);
-  const asExport = `For an export, use \`flotilla import ${file}\``;
-  if (kind === null) {
-    return `${name} is a file, but a backup is a folder. ${asExport}`;
-  }
-  // `import` expands gzip by itself.
-  const isPacked = ["zstd", "xz", "lz4", "bzip2"].includes(kind.id);
-  const then = isPacked ? "\nFor an export, then use `flotilla import unpacked`" : "";
-  const advice = kind.id === "gzip" ? asExport : `${kind.advice}${then}`;
-  return `${name} is ${kind.name}, but a backup of Flotilla is a folder.\n${advice}`;
-}
-
-/** Returns the first bytes of a target that is a file. Rejects if it is none. */
-async function firstBytesOf(target: Target, signal?: AbortSignal): Promise<Uint8Array> {
-  if (target.name.startsWith("s3://")) {
-    const chunks = target.above()?.read(basename(target.name), signal);
-    const head = chunks && (await readPast(chunks, fileHeadBytes - 1));
-    return head?.length ? head : Promise.reject(new Error("no such object"));
-  }
-  const stats = await stat(target.name);
-  // Reading a pipe could wait for ever.
-  return stats.isFIFO() || stats.isCharacterDevice()
-    ? new Uint8Array()
-    : buffer(createReadStream(target.name, { end: fileHeadBytes - 1 }));
+  const isRemote = name.startsWith("s3://");
+  const chunks = isRemote ? target.above()?.read(basename(name), signal) : undefined;
+  const found = await (chunks ? readPast(chunks, 0) : stat(name)).catch(() => null);
+  const asExport = `For an export, use \`flotilla import ${isRemote ? "FILE" : shellWord(name)}\``;
+  return found === null
+    ? `there is no backup at ${name}: it does not exist`
+    : `${name} is a file, but a backup is a folder. ${asExport}`;
 }
 
 /** Returns the lines that name the backups worth restoring. `show` writes the target of one. */

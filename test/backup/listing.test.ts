@@ -6,7 +6,6 @@ import { gzipSync } from "node:zlib";
 import { takeInventory } from "../../storage/backup/archive/inventory.ts";
 import { openTarget } from "../../storage/backup/targets/open-target.ts";
 import { readBackup } from "../../storage/backup/read.ts";
-import { binaryFiles } from "../diagnosis/files.ts";
 import { flotillaWith } from "../support/command.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import { storeSample } from "./sample.ts";
@@ -108,14 +107,9 @@ test("a list does not call backups empty, or one the newest, if it cannot read t
 test("a file or a folder that is no backup is named for what it is", async (context) => {
   const folder = await temporaryDirectory(context);
   const read = async (name: string) => readBackup(await openTarget(join(folder, name)));
-  for (const [id, bytes] of binaryFiles) {
-    await writeFile(join(folder, id), bytes);
-    await assert.rejects(read(id), /but a backup of Flotilla is a folder\.\n\S/, id);
-  }
-  await assert.rejects(read("etcd"), /is a snapshot of etcd[^]*snapshot restore[^]*--from-etcd/);
   await writeFile(join(folder, "e.gz"), gzipSync('{"key":"a","value":"b"}\n'));
   await assert.rejects(read("e.gz"), /`flotilla import \S+e\.gz`/);
   await mkdir(join(folder, "default.etcd/member"), { recursive: true });
   await assert.rejects(read("default.etcd"), /data directory of etcd/);
-  await assert.rejects(read("etcd/below"), /does not exist/);
+  await assert.rejects(read("e.gz/below"), /does not exist/);
 });

@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { mkdir, writeFile } from "node:fs/promises";
+import { writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { test } from "node:test";
 import { parseMoment } from "../../client/cli/backup/moment.ts";
@@ -39,47 +39,32 @@ test("a time that names no moment, or two, is refused", () => {
 test("a zone is read as the system reads it, or refused", (context) => {
   context.after(() => void (process.env["TZ"] = "Europe/Berlin"));
   const inZone = (zone: string, text: string) => ((process.env["TZ"] = zone), parsed(text));
-  const rule = "CET-1CEST,M3.5.0,M10.5.0/3";
   for (const [zone, day, expected] of [
-    [rule, "07-03", "08:41"],
-    [rule, "03-28", "09:41"],
-    [rule, "10-25", "09:41"],
-    ["AEST-10AEDT,M10.1.0,M4.1.0/3", "01-03", "23:41"],
-    ["<+0330>-3:30", "07-03", "07:11"],
-    ["UTC+2", "07-03", "12:41"],
+    [":Europe/Berlin", "07-03", "08:41"],
+    ["Australia/Sydney", "01-03", "23:41"],
+    ["America/St_Johns", "07-03", "13:11"],
     ["EST5EDT", "07-03", "14:41"],
+    ["UTC", "07-03", "10:41"],
     ["", "07-03", "10:41"],
   ] as const) {
     assert.equal(inZone(zone, `2026-${day} 10:41`).slice(11, 16), expected, `${zone} ${day}`);
   }
-  assert.throws(() => inZone(rule, "2026-10-25 02:30"), /twice/);
-  for (const zone of ["Europe/Berln", "CET-1CEST", "BST", "IST", "UTC+530"]) {
+  const rules = ["CET-1CEST,M3.5.0,M10.5.0/3", "UTC+2", "+02:00"];
+  for (const zone of ["Europe/Berln", "BST", "IST", ":/etc/localtime", ...rules]) {
     assert.throws(() => inZone(zone, "10:41"), /time zone TZ=.* is not known/);
     assert.equal(inZone(zone, "2026-07-03T10:41Z"), "2026-07-03T10:41:00.000Z");
   }
 });
 
-test("a zone's file counts, with its listed changes, and not its name", async (context) => {
-  context.after(() => void (process.env["TZ"] = "Europe/Berlin"));
-  // Two hours ahead until a listed change in March 2026, then three, and from June on five.
-  const [first, second] = [Date.UTC(2026, 2, 1), Date.UTC(2026, 5, 1)];
-  const block = (timeBytes: number) => {
-    const bytes = Buffer.alloc(44 + 2 * timeBytes + 2 + 3 * 6 + 1);
-    bytes.write("TZif2");
-    [2, 3, 1].forEach((count, at) => bytes.writeUInt32BE(count, 32 + 4 * at));
-    [first, second].forEach((ms, at) => bytes.writeUInt32BE(ms / 1000, 40 + (at + 1) * timeBytes));
-    bytes.set([1, 2], 44 + 2 * timeBytes);
-    [2, 3, 5].forEach((hours, at) => bytes.writeInt32BE(hours * 3600, 46 + 2 * timeBytes + 6 * at));
-    return bytes;
-  };
-  const folder = join(await temporaryDirectory(context), "zoneinfo");
-  await mkdir(folder);
-  await writeFile(join(folder, "UTC"), [block(4), block(8), Buffer.from("\n<+05>-5\n")]);
-  process.env["TZ"] = `:${join(folder, "UTC")}`;
-  const hours = ["02", "04", "07"].map((month) => parsed(`2026-${month}-03 10:41`).slice(11, 16));
-  assert.deepEqual(hours, ["08:41", "07:41", "05:41"]);
-  await writeFile(join(folder, "UTC"), block(4));
-  assert.throws(() => parsed("10:41"), /is not known/);
+test("the zone of the machine is refused if its clock shows another one", async (context) => {
+  const { PATH } = process.env;
+  context.after(() => void Object.assign(process.env, { PATH, TZ: "Europe/Berlin" }));
+  delete process.env["TZ"];
+  assert.equal(parsed("2026-07-03 10:41"), new Date(2026, 6, 3, 10, 41).toISOString());
+  const folder = await temporaryDirectory(context);
+  await writeFile(join(folder, "date"), "#!/bin/sh\necho +0123\n", { mode: 0o755 });
+  process.env["PATH"] = folder;
+  assert.throws(() => parsed("10:41"), /zone of this machine is not known.*set TZ/);
 });
 
 test("each key keeps the mark of its highest revision while the tables grow", () => {

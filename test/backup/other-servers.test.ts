@@ -18,7 +18,6 @@ import { readBackup, verifyBackup } from "../../storage/backup/read.ts";
 import { blockOf } from "../../storage/backup/records/records.ts";
 import { writeBackup } from "../../storage/backup/write.ts";
 import { certificate } from "../diagnosis/certificates.ts";
-import { binaryFiles } from "../diagnosis/files.ts";
 import { Site } from "../sim/archive/site.ts";
 import { keepAll } from "../sim/node/memory-archive.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
@@ -121,8 +120,8 @@ test("a bucket is listed, and emptied although it answers 404 to a deletion", as
     await deleteBackup(parent.below(name));
   }
   assert.equal(objects.size, 0);
-  objects.set("all/snapshot.db", binaryFiles[0]?.[1] ?? Buffer.of());
-  await assert.rejects(verifyBackup(parent.below("snapshot.db")), /is a snapshot of etcd/);
+  objects.set("all/snapshot.db", Buffer.from("data"));
+  await assert.rejects(verifyBackup(parent.below("snapshot.db")), /is a file/);
   await assert.rejects(verifyBackup(parent.below("gone")), /does not exist/);
 });
 

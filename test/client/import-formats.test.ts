@@ -76,7 +76,7 @@ describe("import recognises", () => {
     "a flat object": '{\n"city": "Köln, Süd",\n"port": 80,\n"none": ""\n}',
     ".env": '# Settings\ncity="Köln, Süd"\nexport port = 80 # HTTP\nnone=',
     CSV: 'key,value\ncity,"Köln, Süd"\nport,80\nnone,',
-    "CSV with a title and semicolons": "Settings;\n;\nVALUE;Key\nKöln, Süd;city\n80;port\n;\n;none",
+    "CSV with empty rows and semicolons": ";\nVALUE;Key\nKöln, Süd;city\n80;port\n;\n;none",
     "CSV with tabs": "key\tvalue\ncity\tKöln, Süd\nport\t80\nnone\t",
   };
   for (const [name, text] of Object.entries(files)) {
@@ -95,7 +95,7 @@ describe("import names the line and the cause of", () => {
   const mistakes: Record<string, [content: string | Buffer, message: RegExp]> = {
     "text after blank lines": [`\n\n${good}\nbad\n`, /line 5: not valid JSON/],
     "a line that is cut off": [`${good}{"key":"c","value":\n${good}`, /line 2: not valid JSON/],
-    "Latin-1": [Buffer.from(`${good}{"key":"é"}`, "latin1"), /line 2: .* not valid UTF-8/],
+    "a title above a table": ["Title\nkey,value\na,b", /line 1: .*"Title" is not .* a header/],
     "wrong base64": [
       `${good}{"key":"c","value":"hi you!","encoding":"base64"}`,
       /line 2: .*base64/,
@@ -117,7 +117,7 @@ describe("import names the line and the cause of", () => {
     "a list that may be base64": ['[{"key":"a","value":"abcd"}]', /line 1: use --format consul/],
     "a row with too many cells": ['key,value\r\na,"1\r\n2"\r\n\r\nb,1,5', /line 5: .* has 3/],
     "a row with too few cells": ["key,value\na", /line 2: .* has 1/],
-    "an open quote in CSV": ['Title\nkey,value\na,b\nc,"d\ne,f', /line 4: a quote is not closed/],
+    "an open quote in CSV": ['\nkey,value\na,b\nc,"d\ne,f', /line 4: a quote is not closed/],
     "a line without = in .env": ["A=1\n\nB 2", /line 3: expected NAME=value/],
     "an unclear # in .env": ["A=1\nB=pass#word", /line 2: # may begin a comment/],
     "an open quote in .env": ['A=1\nB="2\nC=3', /line 2: a quote is not closed/],

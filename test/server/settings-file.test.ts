@@ -54,7 +54,6 @@ test("a file is read as editors and shells save it", async (context) => {
     utf16().swap16(),
     plain.replaceAll("\n", "\r\n"),
     plain.replaceAll("\n", "\r"),
-    Buffer.concat([Buffer.from("# für\n", "latin1"), Buffer.from(plain)]),
     "; old FLOTILLA_ZONE=b\n#FLOTILLA_ZONE=c\n\texport FLOTILLA_ZONE = a \n\nAWS_PROFILE=ü=\t#it's $5",
     `FLOTILLA_ZONE="a" # "b"\nAWS_PROFILE= 'ü='\nAWS_REGION= # none\nFLOTILLA_DATA=""`,
   ]) {
@@ -123,9 +122,9 @@ test("a file that is missing, huge or no text is refused, but does not prevent t
   assert.equal(readConfig(["--config", folder, "--help"], {}, "").type, "print");
   for (const [content, cause] of [
     ["#".repeat(2 ** 20), /larger than 256 KiB/],
-    [gzipSync("FLOTILLA_ZONE=a"), /gzip/],
-    [Buffer.from("# a\nFLOTILLA_ZONE=a", "utf16le"), /Save it as UTF-8/],
-    [Buffer.from("FLOTILLA_DATA=/für", "latin1"), /not UTF-8/],
+    [gzipSync("FLOTILLA_ZONE=a"), /flotilla.conf: .*UTF-8/],
+    [Buffer.from("# a\nFLOTILLA_ZONE=a", "utf16le"), /zero bytes/],
+    [Buffer.from("FLOTILLA_DATA=/für", "latin1"), /flotilla.conf: .*UTF-8/],
     ["x\n".repeat(100), /:21: the rest of the file was not checked$/],
     ["NODE_EXTRA_CA_CERTS=flotilla.conf", /has no certificate/],
   ] as const) {

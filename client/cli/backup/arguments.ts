@@ -1,7 +1,7 @@
 import { ArchiveRefusal } from "../../../storage/backup/targets/backup-error.ts";
 import { readKeyFile, type BackupKey } from "../../../storage/backup/files/encryption.ts";
 import { listFolder, type ShowTarget } from "../../../storage/backup/hints.ts";
-import { shellWord } from "../../../cluster/diagnosis/file-kind.ts";
+import { shellWord } from "../../../cluster/diagnosis/shell-word.ts";
 import { mistakeIn, openTarget } from "../../../storage/backup/targets/open-target.ts";
 import { type Backup, readBackup } from "../../../storage/backup/read.ts";
 import type { Target } from "../../../storage/backup/targets/target.ts";

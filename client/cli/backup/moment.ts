@@ -1,6 +1,13 @@
+import { spawnSync } from "node:child_process";
 import { milliseconds, type Duration } from "../../base/time.ts";
 import { UsageError } from "../base/input.ts";
-import { localZone } from "./zone.ts";
+
+/** A time zone. */
+interface Zone {
+  readonly name: string;
+  /** Returns the time that its clocks are ahead of UTC at a moment. */
+  offsetMs(atMs: number): number;
+}
 
 const dayMs = 86_400_000;
 const agoPattern = /^((?:\d{1,9}(?:\.\d+)? ?[smhd] ?)+) ?ago$/i;
@@ -65,9 +72,30 @@ export function parseMoment(
   return moment;
 }
 
-function offsetIn(zone: string): number {
-  const [, sign = "+", hours = 0, minutes = 0] = /^([+-])(\d\d):?(\d\d)$/.exec(zone) ?? [];
-  return (sign === "-" ? -60_000 : 60_000) * (60 * Number(hours) + Number(minutes));
+/** Reads the offset at the end of a text, such as `GMT+05:30`. */
+function offsetIn(text: string): number {
+  const [, sign = "+", hours = 0, minutes = 0] = /([+\u2212-])(\d\d):?(\d\d)$/.exec(text) ?? [];
+  return (sign === "+" ? 60_000 : -60_000) * (60 * Number(hours) + Number(minutes));
+}
+
+/** Returns the zone of this process, or null if `Intl` does not know it as the system does. */
+function localZone(): Zone | null {
+  const setting = process.env["TZ"]?.replace(/^:/, "");
+  const name = (setting ?? Intl.DateTimeFormat().resolvedOptions().timeZone ?? "?") || "UTC";
+  let format: Intl.DateTimeFormat;
+  try {
+    format = new Intl.DateTimeFormat("en", { timeZone: name, timeZoneName: "longOffset" });
+  } catch {
+    return null;
+  }
+  const zone = { name, offsetMs: (atMs: number): number => offsetIn(format.format(atMs)) };
+  if (setting?.includes("/") === true) {
+    return zone;
+  }
+  // `Intl` takes `BST` for Bangladesh. It also goes by the name of the file of the machine's zone,
+  // although containers often get another zone mounted there.
+  const system = spawnSync("date", ["+%z"], { encoding: "utf8", timeout: 5000 }).stdout?.trim();
+  return !system || offsetIn(system) === zone.offsetMs(Date.now()) ? zone : null;
 }
 
 /** Returns a moment as local time with its zone, and as the text that `--at` takes anywhere. */

@@ -1,4 +1,4 @@
-import { shellWord } from "../../../cluster/diagnosis/file-kind.ts";
+import { shellWord } from "../../../cluster/diagnosis/shell-word.ts";
 import type { Caller } from "../../connection/caller.ts";
 import { sleep } from "../../base/time.ts";
 import { contextMembers } from "../connect/context-file.ts";

@@ -1,4 +1,5 @@
 import { messageOf } from "../../../cluster/errors.ts";
+import { NotTextError } from "../../../cluster/text-file.ts";
 import { FlotillaError } from "../../base/errors.ts";
 import { TlsError } from "../../connection/transport/transport.ts";
 import { UsageError } from "./input.ts";
@@ -87,7 +88,7 @@ export function describeFailure(error: unknown): { readonly code: number; readon
   if (error instanceof Exit) {
     return { code: error.code, text: error.message };
   }
-  if (error instanceof UsageError) {
+  if (error instanceof UsageError || error instanceof NotTextError) {
     return { code: exitCodes.usage, text: error.message };
   }
   if (error instanceof FlotillaError) {

@@ -10,9 +10,9 @@ import {
 } from "node:fs";
 import { homedir } from "node:os";
 import { dirname, join } from "node:path";
-import { reasonOf } from "../base/input.ts";
-import { parseJson, type JsonNode } from "../base/json-file.ts";
-import { FileError } from "../base/text-file.ts";
+import type { Spelling } from "../../base/json-spelling.ts";
+import { reasonOf, UsageError } from "../base/input.ts";
+import { parseJson } from "../base/json-file.ts";
 import { readText } from "./credentials.ts";
 
 /** The settings that a context can have. */
@@ -47,39 +47,32 @@ export function readContexts(): ContextFile {
   const saved = [...membersOf(file.get("contexts"), null)].map(([name, node]) => {
     const members = [...membersOf(node, contextMembers)].filter(
       // Empty endpoints stay an error, because the default is another cluster.
-      ([each, { value }]) => value !== "" || each === "endpoints",
+      ([each, { text }]) => text !== '""' || each === "endpoints",
     );
     return [
       name,
-      Object.fromEntries(members.map(([each, value]) => [each, stringOf(value)])),
+      Object.fromEntries(members.map(([each, value]) => [each, stringOf(value, each)])),
     ] as const;
   });
-  return { current: stringOf(file.get("current")) ?? null, contexts: new Map(saved) };
+  return { current: stringOf(file.get("current"), "current") ?? null, contexts: new Map(saved) };
 }
 
-function membersOf(
-  node: JsonNode | undefined,
-  names: readonly string[] | null,
-): ReadonlyMap<string, JsonNode> {
-  if (node !== undefined && node.type !== "object") {
-    throw new FileError(contextPath(), node.line, "expected a JSON object");
+function membersOf(node: Spelling | undefined, names: readonly string[] | null): Spelling["named"] {
+  if (node !== undefined && node.text !== "{") {
+    throw new UsageError(`${contextPath()}: expected a JSON object`);
   }
-  for (const [name, { line }] of node?.value ?? []) {
-    if (names?.includes(name) === false) {
-      throw new FileError(contextPath(), line, `unknown member "${name}"; use ${names.join(", ")}`);
-    }
+  const unknown = node?.members.find(([name]) => names?.includes(name) === false)?.[0];
+  if (unknown !== undefined) {
+    throw new UsageError(`${contextPath()}: unknown member "${unknown}"; use ${names?.join(", ")}`);
   }
-  return node?.value ?? new Map();
+  return node?.named ?? new Map();
 }
 
-function stringOf(node: JsonNode | undefined): string | undefined {
-  if (node === undefined || node.value === null) {
-    return undefined;
+function stringOf(node: Spelling | undefined, name: string): string | undefined {
+  if (node !== undefined && !/^("|null)/.test(node.text)) {
+    throw new UsageError(`${contextPath()}: expected text in double quotes for "${name}"`);
   }
-  if (node.type !== "text") {
-    throw new FileError(contextPath(), node.line, "expected text in double quotes");
-  }
-  return node.value;
+  return JSON.parse(node?.text ?? "null") ?? undefined;
 }
 
 /**

@@ -1,10 +1,11 @@
 /** Reads the files with tokens, passwords, certificates and private keys. */
 import { readFileSync, statSync } from "node:fs";
+import { decodeText } from "../../../cluster/text-file.ts";
 import { currentToken } from "../../connection/token-file.ts";
 import { checkedPath } from "../base/descriptors.ts";
 import { reasonOf, UsageError } from "../base/input.ts";
 import { note } from "../base/output.ts";
-import { decodeText, FileError } from "../base/text-file.ts";
+import { FileError } from "../base/text-file.ts";
 
 /** Returns a token, or a function that returns the current one of `@file`. */
 export function tokenOf(token: string | undefined): string | (() => string) | undefined {
@@ -40,7 +41,7 @@ export function readPassword(path: string): string {
 /** Returns the only line of a file that is not blank, or an empty text. */
 function readLine(path: string, what: string, isValid: (line: string) => boolean): string {
   const lines = readText(path)
-    .split(/\r|\n/)
+    .split(/\r\n?|\n/)
     .map((line) => line.trim());
   const first = lines.findIndex((line) => line !== "");
   const bad = lines.findIndex((line, at) => line !== "" && (at > first || !isValid(line)));
@@ -63,7 +64,7 @@ export function readPem(
     return undefined;
   }
   const lines = readText(path)
-    .split(/\r|\n/)
+    .split(/\r\n?|\n/)
     .map((line) => line.trim());
   const pem = `${lines.filter((line) => line !== "").join("\n")}\n`;
   const { X509Certificate, createPrivateKey } = process.getBuiltinModule("node:crypto");

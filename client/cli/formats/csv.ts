@@ -1,18 +1,12 @@
 import { lineFeedsIn } from "../base/text-file.ts";
 import { FileLine, itemCharactersMax, quoted, type ImportItem, type ReadContext } from "./items.ts";
 
-/** The row that names the columns. */
-export interface CsvHeader {
-  readonly line: number;
-  /** Position of the row in the text. */
-  readonly start: number;
+/** How the header of a table is written, and so its rows. */
+export interface CsvDialect {
   readonly delimiter: string;
   /** Whether spaces surround the delimiters, as in `key, value`. */
-  readonly isPadded: boolean;
+  readonly trim: boolean;
 }
-
-/** Number of lines in which the header is searched. A title can precede it. */
-const titleLinesMax = 20;
 
 const causes: Readonly<Record<string, string>> = {
   CSV_QUOTE_NOT_CLOSED: "a quote is not closed",
@@ -21,19 +15,15 @@ const causes: Readonly<Record<string, string>> = {
   INVALID_OPENING_QUOTE: 'a cell with a quote must be in quotes, with "" for each of its own',
 };
 
-/** Finds the row with the columns `key` and `value` at the beginning of a file. */
-export function findHeader(head: string): CsvHeader | null {
-  let start = 0;
-  for (const [at, row] of head.split(/(?<=\n|\r(?!\n))/, titleLinesMax).entries()) {
-    for (const delimiter of [",", ";", "\t", "|"]) {
-      const cells = row.replace(/[\r\n]+$/, "").split(delimiter);
-      const names = cells.map((cell) => columnName(cell.replaceAll('"', "")));
-      if (names.includes("value") && (names.includes("key") || names.includes("key64"))) {
-        const isPadded = cells.slice(1).every((cell) => cell.startsWith(" "));
-        return { line: at + 1, start, delimiter, isPadded };
-      }
+/** Returns null unless the first row that is not empty has the columns `key` and `value`. */
+export function dialectOf(head: string): CsvDialect | null {
+  const row = head.split(/[\r\n]/).find((line) => /[^\s,;|"]/.test(line)) ?? "";
+  for (const delimiter of [",", ";", "\t", "|"]) {
+    const cells = row.split(delimiter);
+    const names = cells.map((cell) => columnName(cell.replaceAll('"', "")));
+    if (names.includes("value") && (names.includes("key") || names.includes("key64"))) {
+      return { delimiter, trim: cells.slice(1).every((cell) => cell.startsWith(" ")) };
     }
-    start += row.length;
   }
   return null;
 }
@@ -51,22 +41,19 @@ export async function* readCsv(
   context: ReadContext,
   head: string,
 ): AsyncGenerator<ImportItem> {
-  const header = findHeader(head);
-  if (header === null) {
-    throw new FileLine(context, 1).error("expected a header with the columns key and value");
-  }
-  if (/[^\s,;|"]/.test(head.slice(0, header.start))) {
-    context.warn(`the header is on line ${header.line}; the text above it is not stored`);
+  const dialect = dialectOf(head);
+  if (dialect === null) {
+    throw new FileLine(context, 1).error("the first row must name the columns key and value");
   }
   let names: readonly string[] | null = null;
-  for await (const [cells, where] of rowsOf(pieces, header, context)) {
+  for await (const [cells, where] of rowsOf(pieces, dialect, context)) {
     if (names === null) {
       names = cells.map(columnName);
       const twice = names.find((name, at, all) => name !== "" && all.indexOf(name) < at);
       if (twice !== undefined) {
         throw where.error(`there are two columns ${quoted(twice)}`);
       }
-    } else if (cells.some((cell) => cell.trim() !== "")) {
+    } else {
       if (/^\s|\s$/.test(cells[names.indexOf("key")] ?? "")) {
         context.warn("some keys begin or end with a space, which is part of the key");
       }
@@ -92,19 +79,18 @@ function itemOf(cells: readonly string[], names: readonly string[], where: FileL
   return where.item("key64" in fields ? fields : { key: "", ...fields });
 }
 
-/** Yields the rows from the header on. Throws at a mistake, after the rows before it. */
+/** Yields the rows that are not empty. Throws at a mistake, after the rows before it. */
 async function* rowsOf(
   pieces: AsyncIterable<string>,
-  header: CsvHeader,
+  dialect: CsvDialect,
   context: ReadContext,
 ): AsyncGenerator<[readonly string[], FileLine]> {
   const { parse } = await import("csv-parse");
   const rows: [readonly string[], FileLine][] = [];
-  let { line, start } = header;
+  let line = 1;
   const parser = parse({
-    delimiter: header.delimiter,
+    ...dialect,
     record_delimiter: ["\r\n", "\n", "\r"],
-    trim: header.isPadded,
     relax_column_count: true,
     max_record_size: itemCharactersMax,
     on_record: (cells) => {
@@ -119,7 +105,7 @@ async function* rowsOf(
     const error = await new Promise<NodeJS.ErrnoException | null | undefined | void>((resolve) =>
       piece === null ? parser.end(resolve) : parser.write(piece, resolve),
     );
-    yield* rows.splice(0);
+    yield* rows.splice(0).filter(([cells]) => cells.some((cell) => cell.trim() !== ""));
     if (error instanceof Error) {
       throw new FileLine(context, line).error(
         causes[error.code ?? ""] ?? "the row is not valid CSV",
@@ -127,8 +113,7 @@ async function* rowsOf(
     }
   }
   for await (const piece of pieces) {
-    yield* parsed(piece.slice(start));
-    start = Math.max(0, start - piece.length);
+    yield* parsed(piece);
   }
   yield* parsed(null);
 }

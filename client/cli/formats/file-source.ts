@@ -1,5 +1,5 @@
 import { createReadStream, fstatSync, openSync } from "node:fs";
-import { shellWord } from "../../../cluster/diagnosis/file-kind.ts";
+import { shellWord } from "../../../cluster/diagnosis/shell-word.ts";
 import { unlessAborted } from "../../base/time.ts";
 import { checkedPath } from "../base/descriptors.ts";
 import { Exit, exitCodes } from "../base/failure.ts";

@@ -1,10 +1,10 @@
 /** The formats that `import` reads, and how it recognises them. */
 import { Readable } from "node:stream";
 import { UsageError } from "../base/input.ts";
-import { decodeStream, FileError, lineFeedsIn } from "../base/text-file.ts";
-import { findHeader, readCsv } from "./csv.ts";
+import { FileError, lineFeedsIn } from "../base/text-file.ts";
+import { dialectOf, readCsv } from "./csv.ts";
 import { assignment, comment, readEnv } from "./env.ts";
-import { decompressed } from "./gzip.ts";
+import { joined, textOf } from "./file-text.ts";
 import { FileLine, quoted, type ImportItem, type ReadContext } from "./items.ts";
 import { readCloudflare, readConsul, readEtcd, readExport, readObject } from "./json-formats.ts";
 import { JsonReader } from "./json-reader.ts";
@@ -41,7 +41,7 @@ export async function* readItems(
   format: FileFormat | undefined,
   context: ReadContext,
 ): AsyncGenerator<ImportItem> {
-  const rest = decodeStream(decompressed(chunks, context.name), context.name);
+  const rest = textOf(chunks, context.name);
   try {
     let head = "";
     let hasEnded = false;
@@ -61,11 +61,6 @@ export async function* readItems(
   }
 }
 
-async function* joined(head: string, rest: AsyncIterable<string>): AsyncGenerator<string> {
-  yield head;
-  yield* rest;
-}
-
 async function recognise(head: string, context: ReadContext): Promise<FileFormat> {
   const text = head.trimStart();
   const where = new FileLine(context, 1 + lineFeedsIn(head.slice(0, head.length - text.length)));
@@ -81,14 +76,14 @@ async function recognise(head: string, context: ReadContext): Promise<FileFormat
   if (isEnv && !/^sep=.$/.test(first ?? "")) {
     return "env";
   }
-  if (findHeader(head) !== null) {
+  if (dialectOf(head) !== null) {
     return "csv";
   }
   if (/\.env(\.gz)?$/i.test(context.name)) {
     return "env";
   }
   throw where.error(
-    `the format is unknown: ${quoted(text.split(/[\r\n]/, 1)[0])} is not valid JSON, NAME=value, or CSV with the columns key and value; --format takes ${formatNames}`,
+    `the format is unknown: ${quoted(text.split(/[\r\n]/, 1)[0])} is not valid JSON, NAME=value, or a header of CSV with the columns key and value; --format takes ${formatNames}`,
   );
 }
 

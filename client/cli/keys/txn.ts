@@ -2,14 +2,15 @@
  * The command `txn`. It reads a transaction in the form of the HTTP API, or in the shorter form of
  * the client, and refuses every member that neither form has.
  */
+import { decodeText } from "../../../cluster/text-file.ts";
+import { hasRounded, isNumber, type Spelling } from "../../base/json-spelling.ts";
 import { Entry } from "../../base/values.ts";
 import { runTransaction } from "../../calls/keys/txn.ts";
 import type { Document, TransactionJson } from "../../connection/http/wire.ts";
 import { Exit, exitCodes } from "../base/failure.ts";
-import { inputName, readAll, type Input } from "../base/input.ts";
-import { jsonText, parseJson, type JsonNode } from "../base/json-file.ts";
+import { inputName, readAll, UsageError, type Input } from "../base/input.ts";
+import { parseJson } from "../base/json-file.ts";
 import { entryJson, printJson } from "../base/output.ts";
-import { decodeText, FileError } from "../base/text-file.ts";
 import type { Connection } from "../connect/settings.ts";
 
 /** The result shows only size and digest of large values beyond this total. */
@@ -58,7 +59,7 @@ function resultJson(result: object | bigint | null): object | null {
     : result;
 }
 
-/** Converts the text of a file to the form of the HTTP API. Throws a `FileError` for a mistake. */
+/** Converts the text of a file to the form of the HTTP API. Throws a `UsageError` for a mistake. */
 export function parseTransaction(text: string, file: string): TransactionJson {
   const whole = new ObjectReader(parseJson(text, file), "the transaction", file);
   whole.allow(["compare", "success", "failure"]);
@@ -77,16 +78,16 @@ function operationOf(object: ObjectReader): Document {
   const op = object.choice("op", Object.keys(namesByOperation)) ?? object.fail('"op" is missing');
   const names = namesByOperation[op] ?? [];
   object.allow(["op", "key", "key64", ...names]);
-  const ttl = object.node("ttl");
-  const isText = object.node("value")?.type === "text";
-  const defaultType = op === "put" && !isText ? "application/json" : undefined;
+  const ttl = object.node("ttl")?.text ?? "";
+  const defaultType =
+    op === "put" && !isText(object.node("value")) ? "application/json" : undefined;
   return {
     op,
     ...keyOf(object),
     ...(names.includes("value") ? valueOf(object) : {}),
     ...conditionOf(object),
     content_type: object.text(object.oneOf(["content_type", "contentType"])) ?? defaultType,
-    ttl: ttl?.type === "number" ? `${Math.ceil(Number(ttl.value))}ms` : object.text("ttl"),
+    ttl: isNumber(ttl) ? `${Math.ceil(Number(ttl))}ms` : object.text("ttl"),
     by: object.integer("by"),
     previous: object.flag("previous"),
   };
@@ -98,10 +99,10 @@ function conditionOf(object: ObjectReader): Document {
   if (node === undefined) {
     return {};
   }
-  if (name === "ifRevision" && node.value === null) {
+  if (name === "ifRevision" && node.text === "null") {
     return { if_none_match: "*" };
   }
-  const revision = node.type === "number" ? node.value : object.text(name);
+  const revision = isNumber(node.text) ? jsonText(node) : object.text(name);
   return name === "if_none_match" ? { if_none_match: revision } : { if_match: revision };
 }
 
@@ -120,7 +121,7 @@ function comparisonOf(object: ObjectReader): Document {
     return { ...shared, ...valueOf(object) };
   }
   if (object.choice("encoding", ["utf8", "base64"]) === "base64") {
-    object.fail(`"encoding" is for values, not for ${target}`, "encoding");
+    object.fail(`"encoding" is for values, not for ${target}`);
   }
   return { ...shared, value: target === "exists" ? object.flag(operand) : object.integer(operand) };
 }
@@ -133,7 +134,7 @@ function keyOf(object: ObjectReader): Document {
   const name = object.oneOf(["key", "key64"]);
   const key = object.text(name) ?? object.fail('"key" is missing');
   if (name === "key64" && !isEncoded(key, "base64url")) {
-    object.fail('"key64" is not base64url', name);
+    object.fail('"key64" is not base64url');
   }
   return { [name]: key };
 }
@@ -141,12 +142,30 @@ function keyOf(object: ObjectReader): Document {
 /** A value that is not text is stored as JSON. */
 function valueOf(object: ObjectReader): Document {
   const node = object.node("value") ?? object.fail('"value" is missing');
-  const value = node.type === "text" ? (object.text("value") ?? "") : jsonText(node);
+  const value = isText(node) ? (object.text("value") ?? "") : jsonText(node);
   const encoding = object.choice("encoding", ["utf8", "base64"]);
-  if (encoding === "base64" && !(node.type === "text" && isEncoded(value, encoding))) {
-    object.fail('"value" is not base64', "value");
+  if (encoding === "base64" && !(isText(node) && isEncoded(value, encoding))) {
+    object.fail('"value" is not base64');
   }
   return { value, encoding };
+}
+
+function isText(node: Spelling | undefined): boolean {
+  return node?.text.startsWith('"') === true;
+}
+
+/** Returns a value as the client's `JSON.stringify` writes it, but with all digits of numbers. */
+function jsonText({ text, named }: Spelling): string {
+  // An object puts names that are numbers first.
+  const members = Object.entries(Object.fromEntries(named));
+  if (text === "{") {
+    return `{${members.map(([name, each]) => `${JSON.stringify(name)}:${jsonText(each)}`).join()}}`;
+  }
+  if (text === "[") {
+    return `[${members.map(([, each]) => jsonText(each)).join()}]`;
+  }
+  const isKept = /^-?\d+$/.test(text) || hasRounded(text) || Object.is(Number(text), -0);
+  return isKept ? text : JSON.stringify(JSON.parse(text));
 }
 
 function isEncoded(text: string, encoding: "base64" | "base64url"): boolean {
@@ -156,31 +175,27 @@ function isEncoded(text: string, encoding: "base64" | "base64url"): boolean {
 
 /** An object in the file. Its readers return undefined for a missing member. */
 class ObjectReader {
-  readonly #line: number;
-  readonly #members: ReadonlyMap<string, JsonNode>;
+  readonly #members: Spelling["named"];
   readonly #where: string;
   readonly #file: string;
 
-  constructor(node: JsonNode, where: string, file: string) {
-    if (node.type !== "object") {
-      throw new FileError(file, node.line, `${where} must be a JSON object`);
+  constructor(node: Spelling, where: string, file: string) {
+    if (node.text !== "{") {
+      throw new UsageError(`${file}: ${where} must be a JSON object`);
     }
-    this.#line = node.line;
-    this.#members = node.value;
+    this.#members = node.named;
     this.#where = where;
     this.#file = file;
   }
 
-  /** Throws an error with the line of the member `name`, or else of this object. */
-  fail(cause: string, name = ""): never {
-    const line = this.node(name)?.line ?? this.#line;
-    throw new FileError(this.#file, line, `${this.#where}: ${cause}`);
+  fail(cause: string): never {
+    throw new UsageError(`${this.#file}: ${this.#where}: ${cause}`);
   }
 
   allow(names: readonly string[]): void {
     const unknown = [...this.#members.keys()].find((name) => !names.includes(name));
     if (unknown !== undefined) {
-      this.fail(`unknown member "${unknown}"; use ${names.join(", ")}`, unknown);
+      this.fail(`unknown member "${unknown}"; use ${names.join(", ")}`);
     }
   }
 
@@ -190,49 +205,52 @@ class ObjectReader {
     return second === undefined ? first : this.fail(`give "${first}" or "${second}", not both`);
   }
 
-  node(name: string): JsonNode | undefined {
+  node(name: string): Spelling | undefined {
     return this.#members.get(name);
   }
 
   objects(name: string): readonly ObjectReader[] {
     const node = this.node(name);
-    if (node === undefined || node.value === null) {
+    if (node === undefined || node.text === "null") {
       return [];
     }
-    if (node.type !== "list") {
-      this.fail(`"${name}" must be a list`, name);
+    if (node.text !== "[") {
+      this.fail(`"${name}" must be a list`);
     }
-    return node.value.map((each, at) => new ObjectReader(each, `${name}[${at}]`, this.#file));
+    return node.members.map(([at, each]) => new ObjectReader(each, `${name}[${at}]`, this.#file));
   }
 
   text(name: string): string | undefined {
     const node = this.node(name);
-    if (node !== undefined && node.type !== "text") {
-      this.fail(`"${name}" must be text`, name);
+    if (node !== undefined && !isText(node)) {
+      this.fail(`"${name}" must be text`);
     }
-    return /\p{Surrogate}/u.test(node?.value ?? "")
-      ? this.fail(`"${name}" has a lone surrogate, which UTF-8 cannot represent`, name)
-      : node?.value;
+    const text: string | undefined = node && JSON.parse(node.text);
+    return /\p{Surrogate}/u.test(text ?? "")
+      ? this.fail(`"${name}" has a lone surrogate, which UTF-8 cannot represent`)
+      : text;
   }
 
   choice(name: string, choices: readonly string[]): string | undefined {
     const text = this.text(name);
     return text === undefined || choices.includes(text)
       ? text
-      : this.fail(`unknown ${name} "${text}"; use ${choices.join(", ")}`, name);
+      : this.fail(`unknown ${name} "${text}"; use ${choices.join(", ")}`);
   }
 
   flag(name: string): boolean | undefined {
-    const value = this.node(name)?.value;
-    return value === undefined || typeof value === "boolean"
-      ? value
-      : this.fail(`"${name}" must be true or false`, name);
+    const text = this.node(name)?.text;
+    if (text !== undefined && text !== "true" && text !== "false") {
+      this.fail(`"${name}" must be true or false`);
+    }
+    return text === undefined ? undefined : text === "true";
   }
 
   integer(name: string): string | undefined {
-    const value = this.node(name)?.value;
-    return value === undefined || (typeof value === "string" && /^-?\d+$/.test(value))
-      ? value
-      : this.fail(`"${name}" must be a whole number`, name);
+    const node = this.node(name);
+    const digits = isText(node) ? this.text(name) : node && jsonText(node);
+    return digits === undefined || /^-?\d+$/.test(digits)
+      ? digits
+      : this.fail(`"${name}" must be a whole number`);
   }
 }

@@ -3,10 +3,10 @@ import { randomUUID } from "node:crypto";
 import { existsSync, readFileSync, rmSync, statSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { resolve } from "node:path";
+import { decodeText } from "../../../cluster/text-file.ts";
 import { milliseconds, type Duration } from "../../base/time.ts";
 import { timeOfDay, type FailOptions } from "../../recipes/queues/job.ts";
 import { note } from "../base/output.ts";
-import { decodeText } from "../base/text-file.ts";
 
 /** Maximum size of the file. A duration or a time is much shorter. */
 const bytesMax = 100;

@@ -56,6 +56,8 @@ export async function load(input: Input, connection: Connection): Promise<void> 
   } finally {
     endSignals.forEach((each) => process.off(each, onSignal));
     etcd?.close();
+    // A read from a silent pipe would keep the process alive.
+    stop.abort();
   }
 }
 

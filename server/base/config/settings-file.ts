@@ -3,8 +3,8 @@ import { dirname, isAbsolute, resolve } from "node:path";
 import tls from "node:tls";
 import { clientVariables, nearestVariable } from "../../../cluster/daemon/unknown-names.ts";
 import { messageOf } from "../../../cluster/errors.ts";
+import { decodeText } from "../../../cluster/text-file.ts";
 import { mistakeIn } from "../../../storage/backup/targets/open-target.ts";
-import { decodeText } from "../runtime/text-file.ts";
 import { mistakeInPath } from "./paths.ts";
 import { type Setting, type SettingsTable, variableOf } from "./setting-kinds.ts";
 import {
@@ -90,11 +90,7 @@ function readSettingsText(path: string): string {
   if (entry.size > fileKiBMax * 1024) {
     throw new Error(`${path} is larger than ${fileKiBMax} KiB`);
   }
-  const text = decodeText(readFileSync(path), path);
-  if (text.includes("\0")) {
-    throw new Error(`${path} has zero bytes. Save it as UTF-8`);
-  }
-  return text;
+  return decodeText(readFileSync(path), path);
 }
 
 /** Returns the name of a line, which is one of `known`, and all that follows the equals sign. */
@@ -136,7 +132,6 @@ function unquoted(name: string, written: string): string {
   const isBare = single === undefined && double === undefined;
   const quote = "Put the value in single quotes if it is meant so";
   const signs: readonly (readonly [applies: boolean, sign: RegExp, what: string])[] = [
-    [true, /\ufffd/, "has bytes that are not UTF-8. Save the file as UTF-8"],
     [true, /\p{Cc}|\p{Cf}|[^\S ]/u, "has a tab or another invisible character"],
     [true, /^[‘’‚“”„«»]|[‘’“”«»]$/, `has typographic quotes. Use ' or "`],
     [isBare, appended, appendedText],

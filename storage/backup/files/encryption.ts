@@ -1,5 +1,6 @@
 import { createCipheriv, createDecipheriv, createHmac, hkdfSync } from "node:crypto";
 import { createReadStream } from "node:fs";
+import { encodingOf } from "../../../cluster/text-file.ts";
 import { BackupError, causeOf } from "../targets/backup-error.ts";
 
 /** The secret of a key file. */
@@ -43,11 +44,8 @@ export async function readKeyFile(path: string): Promise<BackupKey> {
 }
 
 function secretOf(content: Buffer): Buffer | null {
-  const mark = content.toString("hex", 0, 2);
-  const isWide = (mark === "fffe" || mark === "feff") && content.length % 2 === 0;
-  const text = new TextDecoder(isWide ? (mark === "fffe" ? "utf-16le" : "utf-16be") : "utf-8")
-    .decode(content)
-    .trim();
+  const encoding = encodingOf(content);
+  const text = new TextDecoder(encoding).decode(content).trim();
   // `xxd -p` and editors wrap long lines.
   const digits = text.replace(/\s/g, "");
   if (/^[0-9a-f]{64}$/i.test(digits)) {
@@ -57,7 +55,7 @@ function secretOf(content: Buffer): Buffer | null {
     return Buffer.from(text, "base64");
   }
   // Text of this size is a password, which is too easy to guess. Random bytes are never text.
-  const isText = !isWide && !/[\ufffd\0-\x08]/.test(text);
+  const isText = encoding === "utf-8" && !/[\ufffd\0-\x08]/.test(text);
   return content.length === secretBytes && !isText ? content : null;
 }
 

@@ -163,5 +163,5 @@ test("A saved context gives its secrets only to its own cluster", async (context
   assert.match((await run("flotilla get a")).stderr, /token, line 3: .*one token/);
   assert.match((await run("flotilla get a --ca token")).stderr, /token, line 1: .*PEM/);
   await writeFile(saved, '{"contexts": {"safe": {\n"endpoint": "a"}}}');
-  assert.match((await run("flotilla get a")).stderr, /contexts.json, line 2: .*"endpoint"/);
+  assert.match((await run("flotilla get a")).stderr, /contexts.json: .*"endpoint"/);
 });

@@ -47,14 +47,14 @@ test("a value that is not text keeps all of its digits", () => {
   }
 });
 
-test("a mistake in a transaction is refused with its line and its name", () => {
+test("a mistake in a transaction is refused with its place and its name", () => {
   const mistakes: [string, RegExp][] = [
-    ['{\n\n"compares": [], "success": []}', /t.json, line 3: .*"compares"/],
-    ['{"compare": [],\n"compare": []}', /line 2: "compare" is given twice/],
-    ['{"success": [\n{"op": "set"}]}', /line 2: success\[0\]: unknown op "set"/],
-    ['{"success": [\n{"op": "get", "key": "a"},\n]}', /line 3: not valid JSON/],
-    ['{"success": []}\n{"success": []}', /line 2: .*expected the end/],
-    ['{"success": [{"op": "get", "key": "a', /no closing quote/],
+    ['{\n\n"compares": [], "success": []}', /t.json: .*"compares"/],
+    ['{"compare": [],\n"compare": []}', /t.json: "compare" is given twice/],
+    ['{"success": [\n{"op": "set"}]}', /success\[0\]: unknown op "set"/],
+    ['{"success": [\n{"op": "get", "key": "a"},\n]}', /t.json is not valid JSON/],
+    ['{"success": []}\n{"success": []}', /after JSON/],
+    ['{"success": [{"op": "get", "key": "a', /Unterminated string/],
     ['{"success": {}}', /must be a list/],
     ['{"compare": [{"key": "a"}]}', /nothing to compare/],
     ['{"compare": [{"key": "a", "value": "1", "version": 2}]}', /not both/],
@@ -65,7 +65,8 @@ test("a mistake in a transaction is refused with its line and its name", () => {
     [putOf('"value": "\\ud800"'), /surrogate/],
     [putOf('"value": "v", "if_match": "1", "ifRevision": "2"'), /not both/],
     [putOf('"ttl": "1s"'), /"value" is missing/],
-    ["", /found the end/],
+    ["", /end of JSON/],
+    [putOf('"value": hush'), /not valid JSON: Unexpected token 'h'$/],
   ];
   for (const [text, message] of mistakes) {
     assert.throws(() => parse(text), { name: "UsageError", message }, text);
