@@ -31,12 +31,6 @@ test("The option tls", async (context) => {
     await putEnds({ ca, checkServerIdentity: undefined, minDHSize: null, pfx: "" }, /arrived/);
   });
 
-  await context.test("takes indented certificates also as bytes and in lists", async () => {
-    const indented = ca.replace(/^/gm, "  ");
-    await putEnds({ ca: Buffer.from(indented) }, /arrived/);
-    await putEnds({ ca: [indented] }, /arrived/);
-  });
-
   await context.test("chooses the family of addresses", async (each) => {
     const found = [
       { address: "unusable", family: 6 },

@@ -63,32 +63,18 @@ export function readPem(
   if (path === undefined) {
     return undefined;
   }
-  const lines = readText(path)
-    .split(/\r\n?|\n/)
-    .map((line) => line.trim());
-  const pem = `${lines.filter((line) => line !== "").join("\n")}\n`;
+  const pem = readText(path);
   const { X509Certificate, createPrivateKey } = process.getBuiltinModule("node:crypto");
   try {
     void (kind === "certificate" ? new X509Certificate(pem) : createPrivateKey(pem));
   } catch {
-    const line =
-      Math.max(
-        0,
-        lines.findIndex((each) => each.startsWith("-----BEGIN")),
-      ) + 1;
-    throw new FileError(path, line, pemFault(pem, kind));
+    throw new UsageError(
+      kind === "private key" && pem.includes("ENCRYPTED")
+        ? `${path} has a password; write a copy without one: openssl pkey -in FILE`
+        : `${path} is not a ${kind} in the PEM format`,
+    );
   }
   return pem;
-}
-
-function pemFault(pem: string, kind: string): string {
-  const labels = [...pem.matchAll(/^-----BEGIN ([A-Z\d ]+)-----$/gm)].map(([, label]) => label);
-  if (kind === "private key" && /ENCRYPTED/.test(pem)) {
-    return "this private key has a password; write a copy without one: openssl pkey -in FILE";
-  }
-  const isOther = labels.length > 0 && !labels.some((each) => each?.endsWith(kind.toUpperCase()));
-  const found = isOther ? `, but a ${labels[0]}` : "";
-  return `this is not a ${kind} in the PEM format${found}`;
 }
 
 /** Returns the text of a small file. */

@@ -41,7 +41,6 @@ const idleMs = { usual: 4000, long: 1000 } as const;
 type TlsSettings = Pick<ConnectionSettings, "caSetting" | "certificateSetting">;
 
 const optionNames = { caSetting: "the option tls.ca", certificateSetting: "tls.cert and tls.key" };
-const pemNames = new Set(["ca", "cert", "key"]);
 const mayBeEmpty = new Set(["servername", "passphrase"]);
 
 /**
@@ -63,9 +62,9 @@ export class NodeTransport implements Transport {
   constructor(tls: TlsOptions = {}, settings: TlsSettings = optionNames) {
     // A member without a value would replace the default of Node.js. An empty `servername` turns
     // SNI off, and an empty `passphrase` is a password.
-    const members = Object.entries({ ...tls })
-      .filter(([name, value]) => (value ?? "") !== "" || (value === "" && mayBeEmpty.has(name)))
-      .map(([name, value]) => [name, pemNames.has(name) ? plainPem(value) : value]);
+    const members = Object.entries({ ...tls }).filter(
+      ([name, value]) => (value ?? "") !== "" || (value === "" && mayBeEmpty.has(name)),
+    );
     this.#tls = Object.fromEntries(members) as TlsOptions;
     this.#settings = settings;
   }
@@ -253,18 +252,6 @@ function reportRefusedSettings(agent: Agent): void {
       });
     }
   };
-}
-
-/** Removes the indents and byte order marks that OpenSSL stops at, as the command does. */
-function plainPem(given: unknown): unknown {
-  if (Array.isArray(given)) {
-    return given.map(plainPem);
-  }
-  const pem = given instanceof Uint8Array ? Buffer.from(given).toString() : given;
-  // An encrypted key of the old form needs its blank line.
-  return typeof pem === "string" && !pem.includes("DEK-Info")
-    ? pem.replace(/^\s+|\s*[\r\n]\s*/g, "\n")
-    : given;
 }
 
 /** Returns a permanent fault if OpenSSL cannot read the client's certificate or key. */

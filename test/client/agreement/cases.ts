@@ -64,7 +64,7 @@ const noNode = /at least one node/;
 const missing = /no such file/i;
 const unknownAuthority = /unknown authority|self-signed|unable to get (local )?issuer/;
 const otherName = /another name|mismatch/;
-const notPem = /PEM|DER|cannot be used/;
+const notPem = /PEM|as text|cannot be used/;
 
 const contexts = (content: Content, outcome: Outcome, rest: Partial<Case> = {}): Case => ({
   files: { [place]: content },
@@ -94,7 +94,7 @@ const contextFiles: Cases = {
   "no context in use": contexts(fileOf(home, { current: null }), local),
   "a byte order mark and CRLF": contexts(`\ufeff${usual.replaceAll("\n", "\r\n")}`, saved),
   "UTF-16 of PowerShell": contexts([`\ufeff${usual}\r\n`, "utf16le"], saved),
-  "UTF-16 without a mark": contexts([usual, "utf16le"], saved),
+  "UTF-16 without a mark": contexts([usual, "utf16le"], /contexts\.json/),
   "UTF-16 with the high byte first": contexts([`\ufeff${usual}`, "utf16be"], saved),
   "Latin-1": contexts([fileOf({ ...home, ca: "é" }), "latin1"], /UTF-8/i),
   "half of a file": contexts(usual.slice(0, 40), /contexts\.json/),
@@ -271,7 +271,7 @@ const tokenFiles: Cases = {
   "blank lines and spaces": tokenFile("\n  secret \r\n\r\n", secret),
   "a byte order mark": tokenFile("\ufeffsecret", secret),
   "UTF-16 of PowerShell": tokenFile(["\ufeffsecret\r\n", "utf16le"], secret),
-  "UTF-16 without a mark": tokenFile(["secret", "utf16be"], secret),
+  "UTF-16 without a mark": tokenFile(["secret", "utf16be"], /zero bytes|no token has/),
   "an empty file": tokenFile("", reached),
   "two lines": tokenFile("secret\nsecret", noToken),
   "two words": tokenFile("Bearer secret", noToken),
@@ -418,19 +418,22 @@ const authorities: Cases = {
   "a self-signed server": trust("own", "<own.crt>", reached),
   "a bundle": trust("node", "<plain-root.crt><expired-root.crt><root.crt>", reached),
   "a bundle of files with marks": trust("node", "\ufeff<own.crt>\ufeff<root.crt>", reached),
-  "a bundle that is cut off": trust("node", `<root.crt>${cutOff}`, reached),
+  "a bundle that is cut off": {
+    ...trust("node", `<root.crt>${cutOff}`, reached),
+    except: { python: notPem },
+  },
   "text around the certificate": trust("node", "# Büro\n<root.crt>\nThe end", reached),
   "Latin-1 around the certificate": {
     ...trust("node", ["# Büro\n<root.crt>", "latin1"], reached),
-    except: { command: /not valid UTF-8/ },
+    except: { command: /as text in UTF-8/ },
   },
   "a key before the certificate": trust("node", "<node.key><root.crt>", reached),
-  "indented lines": trust("node", ["<root.crt>", "indented"], reached),
-  "CR as the line end": trust("node", ["<root.crt>", "cr"], reached),
+  "indented lines": unusable(["<root.crt>", "indented"]),
+  "CR as the line end": unusable(["<root.crt>", "cr"]),
   "UTF-16 of PowerShell": {
     ...trust("node", ["\ufeff<root.crt>", "utf16le"], reached),
-    // The program has read the file as UTF-8.
-    except: { typescript: unknownAuthority },
+    // OpenSSL reads the file for Python. A program in TypeScript has read it as UTF-8.
+    except: { python: notPem, typescript: unknownAuthority },
   },
   DER: unusable(["<root.crt>", "der"]),
   "an empty file": unusable("\n"),
@@ -483,10 +486,10 @@ const identities: Cases = {
   "both in one file": identity(both, both, ann),
   "a key in the form of SEC 1": identity("<ann.crt>", "<ann.sec1>", ann),
   "byte order marks": identity("\ufeff<ann.crt>", "\ufeff<ann.key>", ann),
-  "indented lines": identity(["<ann.crt>", "indented"], ["<ann.key>", "indented"], ann),
+  "indented lines": identity(["<ann.crt>", "indented"], ["<ann.key>", "indented"], notPem),
   "UTF-16 of PowerShell": {
     ...identity(["\ufeff<ann.crt>", "utf16le"], ["\ufeff<ann.key>", "utf16le"], ann),
-    except: { typescript: /PEM/ },
+    except: { python: notPem, typescript: /PEM/ },
   },
   "the key of another certificate": identity("<ann.crt>", "<node.key>", /not belong|mismatch/i),
   "a key with a password": identity("<ann.crt>", "<ann.locked>", /a password/),

@@ -161,7 +161,7 @@ test("A saved context gives its secrets only to its own cluster", async (context
 
   await writeFile(join(folder, "token"), "\nflt_a\nflt_b\n");
   assert.match((await run("flotilla get a")).stderr, /token, line 3: .*one token/);
-  assert.match((await run("flotilla get a --ca token")).stderr, /token, line 1: .*PEM/);
+  assert.match((await run("flotilla get a --ca token")).stderr, /token is not .*PEM/);
   await writeFile(saved, '{"contexts": {"safe": {\n"endpoint": "a"}}}');
   assert.match((await run("flotilla get a")).stderr, /contexts.json: .*"endpoint"/);
 });

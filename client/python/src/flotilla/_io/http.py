@@ -69,15 +69,8 @@ def is_stale(head: h11.Request, settings: Settings) -> bool:
 
 def answer_of(response: h11.Response) -> Answer:
     """Returns the answer without its body."""
-    headers = {name.decode(): _text(value) for name, value in response.headers}
+    headers = {name.decode(): value.decode("latin-1") for name, value in response.headers}
     return Answer(response.status_code, headers, b"")
-
-
-def _text(value: bytes) -> str:
-    try:
-        return value.decode()
-    except UnicodeDecodeError:
-        return value.decode("latin-1")
 
 
 def excess(answer: Answer, received: int) -> Failure | None:

@@ -6,9 +6,8 @@ import os
 import re
 import socket
 import ssl
-import tempfile
 import warnings
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TypeAlias, TypedDict
@@ -30,7 +29,6 @@ _LOOPBACK = re.compile(r"(localhost|127(\.[0-9]+){3}|\[::1\])(:[0-9]+)?(/|$)", r
 _PORT_MAX = 65_535
 #: Seconds for which a token file may be missing or empty while a program replaces it.
 _GAP_MAX = 10.0
-_PEM_BLOCK = re.compile(rb"^-----BEGIN .*?^-----END [^\n]*", re.M | re.S)
 _UNITS_MS = {"ms": 1, "s": 1000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
 Endpoints: TypeAlias = str | Iterable[str] | None
 
@@ -216,13 +214,15 @@ def _timeout() -> float:
 
 def _tls(found: dict[str, str]) -> ssl.SSLContext:
     try:
-        tls = _trusting(found["ca"]) if "ca" in found else ssl.create_default_context()
+        tls = ssl.create_default_context(cafile=found.get("ca"))
+        if "ca" in found:
+            # Its certificates are trusted even if they are not roots.
+            tls.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
         # Python 3.13 would refuse a root without `keyUsage`, which openssl creates by default.
         tls.verify_flags &= ~ssl.VERIFY_X509_STRICT
         if "cert" in found and "key" in found:
-            with _pem_file(found["cert"]) as cert, _pem_file(found["key"]) as key:
-                # Without this function, OpenSSL would ask for a password on the terminal.
-                tls.load_cert_chain(cert, key, password=_refuse_password)
+            # Without this function, OpenSSL would ask for a password on the terminal.
+            tls.load_cert_chain(found["cert"], found["key"], password=_refuse_password)
         else:
             # One of the two has no effect, but the command does not ignore a wrong name either.
             for name in found.keys() & {"cert", "key"}:
@@ -233,43 +233,8 @@ def _tls(found: dict[str, str]) -> ssl.SSLContext:
     return tls
 
 
-def _trusting(ca: str) -> ssl.SSLContext:
-    """Trusts only the certificates in a file, even if they are not roots."""
-    with _pem_file(ca) as path:
-        try:
-            tls = ssl.create_default_context(cafile=path)
-        except ssl.SSLError:
-            # As in Node.js, the certificates before a damaged one count.
-            tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-            with contextlib.suppress(ssl.SSLError, ValueError):
-                tls.load_verify_locations(cadata=Path(path).read_text("ascii", "ignore"))
-            if not tls.cert_store_stats()["x509"]:
-                raise
-    tls.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
-    return tls
-
-
 def _refuse_password() -> str:
     raise ValueError("the key has a password; write a copy without one: openssl pkey -in FILE")
-
-
-@contextlib.contextmanager
-def _pem_file(path: str) -> Iterator[str]:
-    """Yields the path, or that of a private copy in a form that OpenSSL can read."""
-    # A pipe can be read only once.
-    if os.path.exists(path) and not os.path.isfile(path):
-        yield path
-        return
-    lines = (line.strip(_BLANKS) for line in re.split("[\r\n]", _read(path, "replace")))
-    pem = "".join(f"{line}\n" for line in lines if line).encode()
-    blocks = _PEM_BLOCK.findall
-    if blocks(pem) == blocks(Path(path).read_bytes().replace(b"\r\n", b"\n")) or b"DEK-Info" in pem:
-        yield path
-        return
-    with tempfile.TemporaryDirectory() as folder:
-        copy = Path(folder, "copy.pem")
-        copy.write_bytes(pem)
-        yield str(copy)
 
 
 def _token(token: str | Callable[[], str]) -> Callable[[], str]:
@@ -316,18 +281,10 @@ class _TokenFile:
         return bool(self._token) and monotonic() < end
 
 
-def _read(path: str, errors: str = "strict") -> str:
-    """Reads UTF-8 or UTF-16. Without a byte order mark, UTF-16 shows in its zero bytes."""
-    with open(path, "rb") as file:
-        data = file.read()
-    head = data[:64]
-    if head.startswith(b"\xfe\xff") or head[0::2].count(0) > len(head) / 8:
-        encoding = "UTF-16BE"
-    elif head.startswith(b"\xff\xfe") or head[1::2].count(0) > len(head) / 8:
-        encoding = "UTF-16LE"
-    else:
-        encoding = "UTF-8"
+def _read(path: str) -> str:
+    """Reads UTF-8, or UTF-16 with a byte order mark."""
+    data = Path(path).read_bytes()
     try:
-        return data.decode(encoding, errors).lstrip("\ufeff")
-    except UnicodeDecodeError:
-        raise ValueError(f"{path} is not valid {encoding}; save the file as UTF-8") from None
+        return data.decode("utf-16" if data[:2] in (b"\xff\xfe", b"\xfe\xff") else "utf-8-sig")
+    except UnicodeDecodeError as error:
+        raise ValueError(f"{path}: {error.reason}. Save it as text in UTF-8") from None
