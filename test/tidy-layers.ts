@@ -229,6 +229,7 @@ export const dependencyPlaces: Readonly<Record<string, string>> = {
   commander: "client/cli/main.ts",
   "cli-table3": "client/cli/base/output.ts",
   "csv-parse": "client/cli/formats/csv.ts",
+  "range-parser": "server/protocols/http/forms/byte-range.ts",
   "@clack/prompts": "client/cli/",
   "@bomb.sh/tab": "client/cli/main.ts",
   "@aws-sdk/client-s3": "storage/backup/targets/s3-",

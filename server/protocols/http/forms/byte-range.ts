@@ -1,4 +1,8 @@
 import type { IncomingHttpHeaders } from "node:http";
+import { parse } from "range-parser";
+
+/** The bit that `parse` sets in its code for a header that it cannot read. */
+const malformedBit = 1;
 
 /** The bytes of a value from `start` to `end`. The byte at `end` is not included. */
 export interface ByteRange {
@@ -19,36 +23,17 @@ export function rangeOf(
   sizeBytes: number,
   etag: string,
 ): ByteRange | "unsatisfiable" | null {
-  const list = /^bytes=(.*)$/i.exec(headers.range ?? "")?.[1];
-  if (list === undefined || (headers["if-range"] ?? etag) !== etag) {
+  if (headers.range === undefined || (headers["if-range"] ?? etag) !== etag) {
     return null;
   }
-  const specs = list.split(",").filter((each) => each.trim() !== "");
-  const ranges = specs.map((each) => resolve(each.trim(), sizeBytes));
-  if (ranges.length === 0 || ranges.includes(null)) {
+  const { code, type, ranges } = parse(sizeBytes, headers.range);
+  if (type !== "bytes" || (code & malformedBit) !== 0 || ranges.length > 1) {
     return null;
   }
-  const [first = "unsatisfiable", ...others] = ranges.filter((each) => each !== "unsatisfiable");
-  return others.length === 0 ? first : null;
-}
-
-function resolve(spec: string, sizeBytes: number): ByteRange | "unsatisfiable" | null {
-  const [, first = "", last = ""] = /^(\d*)-(\d*)$/.exec(spec) ?? [];
-  if (first === "") {
-    return last === "" ? null : suffix(Number(last), sizeBytes);
+  const [range] = ranges;
+  if (range === undefined) {
+    // The end of an empty value is no error, but `Content-Range` cannot describe it.
+    return code === 0 ? null : "unsatisfiable";
   }
-  const start = Number(first);
-  const lastAt = last === "" ? Infinity : Number(last);
-  if (lastAt < start) {
-    return null;
-  }
-  return start < sizeBytes ? { start, end: Math.min(lastAt + 1, sizeBytes) } : "unsatisfiable";
-}
-
-function suffix(bytes: number, sizeBytes: number): ByteRange | "unsatisfiable" | null {
-  if (bytes === 0) {
-    return "unsatisfiable";
-  }
-  // `Content-Range` cannot describe a part of an empty value.
-  return sizeBytes === 0 ? null : { start: Math.max(0, sizeBytes - bytes), end: sizeBytes };
+  return { start: range.start, end: range.end + 1 };
 }
