@@ -15,7 +15,6 @@ import { removalMarkOf } from "../storage/directory/process-directories.ts";
 import { budgetsOf, memoryWarning } from "./base/config/budgets.ts";
 import { type Config, type ConfigReading, readConfig } from "./base/config/config.ts";
 import { linkDefaultData } from "./base/config/default-data.ts";
-import { deprecationWarnings } from "./base/config/deprecated.ts";
 import { processNumbers } from "./base/config/processes.ts";
 import type { SettingsFile } from "./base/config/settings-file.ts";
 import type { Environment } from "./base/config/variables.ts";
@@ -182,7 +181,7 @@ class Program {
     );
     const places = { data: resolve(settings.data), backups: targetOf(settings) };
     log.info({ version, memoryBudget: settings.memoryBudget, ...places }, "starting");
-    [...deprecationWarnings(settings.given), ...warnings].forEach((it) => log.warn({}, it));
+    warnings.forEach((it) => log.warn({}, it));
     const onUnexpected = (error: unknown) => this.#die(error, "unexpected error: the node stops");
     process.on("uncaughtException", onUnexpected);
     process.on("unhandledRejection", onUnexpected);

@@ -199,7 +199,6 @@ export const layers: Readonly<
     ["node", "joins the above to a node that lacks only its ports"],
     ["node/process", "what only a node on a real disk needs: its start, and the upkeep of files"],
     ["protocols/shared", "what all ports need to identify their clients and to share the time"],
-    ["protocols/http/deprecated", "names of earlier releases to the current ones and back"],
     ["protocols/http/forms", "text of requests to values and back"],
     ["protocols/http/kit", "what every route needs"],
     ["protocols/etcd/pieces", "encodes answers with long lists piece by piece"],

@@ -173,9 +173,6 @@ async function main(): Promise<void> {
     const { default: addCompletion } = await import("@bomb.sh/tab/commander");
     addCompletion(program, { completionCommandName: "completion" });
   }
-  if (words[0]?.startsWith("--") !== false && (await import("./programs.ts")).startsNode(words)) {
-    words.unshift("start");
-  }
   const started = programs[words[0] ?? ""];
   if (started !== undefined) {
     const { execProgram: become } = await import("./programs.ts");

@@ -4,7 +4,7 @@ import { fileURLToPath } from "node:url";
 import { resetPipes } from "../../cluster/daemon/exit.ts";
 import { checkPassedPaths } from "./base/descriptors.ts";
 import { Exit, exitCodes } from "./base/failure.ts";
-import { commonOptions, type Program } from "./commands.ts";
+import type { Program } from "./commands.ts";
 
 /** Oldest major version of Node.js that can run a node. It is supported from 22.18 on. */
 const nodeVersionMin = 22;
@@ -16,34 +16,6 @@ export function packageVersion(): string {
   // The compiled files are one level deeper, in dist/.
   const path = isClone ? "../../package.json" : "../../../package.json";
   return String(JSON.parse(readFileSync(new URL(path, import.meta.url), "utf8")).version);
-}
-
-/** Flags of a node in release 200dab47, and the first words of its other flags. */
-const nodeFlags = (
-  "node-id data zone initial-cluster shards replication-factor print-config http- peer- " +
-  "tick- election- heartbeat- request- headers- body- keep- watch- watchers- shutdown- key- " +
-  "value- batch- page- inflight- append- uncommitted- log- row- snapshot- slow-"
-).split(" ");
-
-/**
- * Returns whether a call without a command starts a node. This is deprecated: in release 200dab47,
- * `flotilla` was only the node. Its settings are flags, or variables that a service manager sets.
- */
-export function startsNode(words: readonly string[]): boolean {
-  if (words.length === 0) {
-    const variables = ["FLOTILLA_NODE_ID", "FLOTILLA_DATA", "FLOTILLA_INITIAL_CLUSTER"];
-    // A person at a terminal wants the help.
-    return variables.some((name) => process.env[name]) && !process.stdin.isTTY;
-  }
-  const own = Object.keys(commonOptions).flatMap((flags) => flags.split(/,? /));
-  // Words that are not flags must be their values.
-  const isSetting = (word: string, at: number): boolean =>
-    word.startsWith("--")
-      ? !own.includes(word.replace(/=.*/s, ""))
-      : /^--[^=]+$/.test(words[at - 1] ?? "");
-  const isNodeFlag = (word: string): boolean =>
-    nodeFlags.some((flag) => word.startsWith(`--${flag}`));
-  return words.every(isSetting) && words.some(isNodeFlag);
 }
 
 /**

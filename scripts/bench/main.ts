@@ -8,7 +8,6 @@ import { fileURLToPath } from "node:url";
 import { parseArgs } from "node:util";
 import { rowNames } from "./compare.ts";
 import { lineNames } from "./etcd-suite.ts";
-import { asGrowth, isEarlierSuite } from "./growth/earlier-suites.ts";
 import { isWorkload, type Workload } from "./load.ts";
 import type { BenchOptions } from "./options.ts";
 import { suites } from "./suites.ts";
@@ -117,10 +116,6 @@ async function main(): Promise<void> {
   const suite = suites[name];
   if (help) {
     console.log(usage);
-  } else if (isEarlierSuite(name)) {
-    const { args, note } = asGrowth(name, rest);
-    console.log(note);
-    await runChild("growth.ts", args);
   } else if (suite === undefined) {
     throw new Error(`there is no suite ${name}; suites: ${names.join(", ")}`);
   } else if ("program" in suite) {

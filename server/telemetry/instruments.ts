@@ -154,15 +154,6 @@ function declareKeyValue(declare: MetricDeclarations<ScrapeState>) {
       "Number of times that a watch had to send the whole current state again.",
       ({ parts }) => parts.watches.counts.resets,
     ),
-    watchInterruptions: declare.computed(
-      "watch_interruptions_total",
-      "Deprecated: use flotilla_watch_resets_total, which equals the reason reset. The reason lagged is always 0.",
-      ["reason"],
-      ({ parts }) => [
-        ["reset", parts.watches.counts.resets],
-        ["lagged", 0],
-      ],
-    ),
     expiredKeys: declare.plainCounter(
       "expired_keys_total",
       "Native keys that expired on replicas of this node. Every replica of a shard counts them, even when it replays its log.",

@@ -23,7 +23,7 @@ async function appliedOn(url: string): Promise<readonly number[]> {
 }
 
 test("a node that was away catches up without a snapshot, although the others have restarted", async (context) => {
-  const flags = ["--log-retained-bytes=64KiB", "--replace-after-ms=3600000"];
+  const flags = ["--log-retained-entries=4", "--replace-after-ms=3600000"];
   const { cluster, urls } = await startCluster(context, { shards: 4, flags });
   const [n1 = "", n2 = "", n3 = ""] = urls;
   await cluster.kill("n3");

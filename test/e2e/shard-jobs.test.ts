@@ -2,7 +2,6 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { isDeepStrictEqual } from "node:util";
 import { Flotilla } from "../../client/index.ts";
-import { startPreviousClient } from "../releases/moving-ring.ts";
 import { clusterSeenBy, getJson } from "../support/cluster-view.ts";
 import { startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
@@ -46,7 +45,6 @@ test("shards and the replication factor change under load, without a failed requ
   const { cluster, urls } = await startCluster(context, { nodes: 3, shards: 2 });
   const url = urls[0] ?? assert.fail();
   await using client = new Flotilla({ endpoints: urls, timeout: limits.settleMs });
-  const previous = await startPreviousClient(context, urls);
   // No key is written twice, so a later write cannot hide a lost one.
   const keyOf = (writer: number, count: number) => `writer-${writer}-${count}`;
   const writers = new Writers({ writers: 3, keyOf, urls: () => urls, pauseMs: 10 });
@@ -59,18 +57,6 @@ test("shards and the replication factor change under load, without a failed requ
     assert.ok(job.movedKeyCount > 0);
   }
   await settled(urls, [2, 3, 4], 3);
-
-  const skip = previous === null && "this copy lacks the commit of the previous release";
-  await context.test(
-    "the client and the command of the previous release work",
-    { skip },
-    async () => {
-      assert.ok(previous !== null);
-      await previous.finish();
-      assert.match(await previous.command("jobs"), /add_shards\s+done.*remove_shard\s+done/s);
-      assert.deepEqual((await previous.command("shards")).match(/^\d+/gm), ["0", "2", "3", "4"]);
-    },
-  );
 
   await runJob(url, "PUT", "/v1/replication-factor", { replication_factor: 1 });
   await settled(urls, [2, 3, 4], 1);

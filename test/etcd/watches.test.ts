@@ -1,10 +1,14 @@
 import assert from "node:assert/strict";
 import { on, once } from "node:events";
 import { type IncomingMessage, request } from "node:http";
+import { connect } from "node:http2";
+import { createConnection } from "node:net";
 import { createInterface } from "node:readline";
 import { test } from "node:test";
 import { Etcd3 } from "etcd3";
+import { planMemory } from "../../server/base/config/memory-plan.ts";
 import { freePorts, startCluster } from "../support/cluster.ts";
+import { endOf, frameOf, openCall } from "./raw-calls.ts";
 
 const b64 = (plain: string) => Buffer.from(plain).toString("base64");
 const numbers = (count: number) => Array.from({ length: count }, (_, at) => at);
@@ -94,10 +98,23 @@ test("the default limit of memory ends no watch", async (context) => {
 
 test("a stream above the limit of watchers ends with a code after which clients resume", async (context) => {
   const etcdBasePorts = { default: await freePorts(1) };
-  const flags = ["--watchers-max=1"];
+  const flags = ["--memory-budget=512MiB"];
   const { cluster } = await startCluster(context, { nodes: 1, shards: 1, etcdBasePorts, flags });
-  const url = `${cluster.nodes[0]?.etcd["default"]}/v3/watch`;
-  const watch = async () => linesOf(await post(url, { create_request: { key: b64("a") } }))();
-  assert.equal((await watch()).result.created, true);
-  assert.equal((await watch()).error.grpc_code, 14);
+  const url = new URL(cluster.nodes[0]?.etcd["default"] ?? "");
+  // One client would reach its own limit first.
+  const sessions = numbers(4).map((at) => {
+    const from = { host: url.hostname, port: Number(url.port), localAddress: `127.0.0.${1 + at}` };
+    return connect(url, { createConnection: () => createConnection(from) });
+  });
+  context.after(() => sessions.forEach((session) => session.destroy()));
+  const frame = frameOf("WatchRequest", { create_request: { key: Buffer.from("a") } });
+  const watch = (at: number): Promise<string> => {
+    const call = openCall(sessions[at % sessions.length] ?? assert.fail(), "Watch/Watch");
+    call.write(frame);
+    return Promise.race([once(call, "data").then(() => "created"), endOf(call)]);
+  };
+  for (let left = planMemory(512 * 2 ** 20).watchersMax; left > 0; left -= 100) {
+    assert.deepEqual(new Set(await Promise.all(numbers(100).map(watch))), new Set(["created"]));
+  }
+  assert.match(await watch(0), /^14 .*5000 watches/);
 });

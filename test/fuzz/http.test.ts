@@ -79,8 +79,8 @@ const batch = {
 const transaction = {
   compare: [
     { key: "{t}a", target: "value", result: "equal", value: "1" },
-    { key: "{t}a", target: "mod_revision", result: "greater", revision: "7" },
-    { key: "{t}b", target: "version", result: "less", value: 3 },
+    { key: "{t}a", target: "revision", result: "greater", revision: "7" },
+    { key: "{t}b", target: "version", result: "less", value: "3" },
   ],
   success: [{ op: "put", key: "{t}a", value: "2" }],
   failure: [{ op: "get", key: "{t}b" }],

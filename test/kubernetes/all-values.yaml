@@ -4,7 +4,7 @@ image: { pullSecrets: [registry] }
 storage: { size: 20Gi, className: fast }
 memory: 2Gi
 tls: { extraNames: [store.example.com] }
-token: { adminSecret: administrator, revocationDelayMax: 5m }
+token: { revocationDelayMax: 5m }
 login:
   audience: store
   kubernetes: true

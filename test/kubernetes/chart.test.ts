@@ -347,7 +347,7 @@ test("each value reaches the objects that it is meant for", { skip }, async () =
     memory: "4Gi",
     requests,
     tls: { source: "secret", existingSecret: "own-tls" },
-    token: { existingSecret: "first", adminSecret: "admin" },
+    token: { existingSecret: "first" },
     backups: { target: "/var/backups/flotilla/a", existingClaim: "claim" },
     "backups.environmentSecret": "cloud",
     "backups.keySecret": "key",
@@ -382,7 +382,6 @@ test("each value reaches the objects that it is meant for", { skip }, async () =
       { name: "keys", secret: { secretName: "first" } },
       { name: "tls", secret: { secretName: "own-tls" } },
       { name: "guard", configMap: { name: "N-guard" } },
-      { name: "admin", secret: { secretName: "admin" } },
       { name: "backups", persistentVolumeClaim: { claimName: "claim" } },
       { name: "backup-key", secret: { secretName: "key" } },
     ];
@@ -410,7 +409,7 @@ test("each value reaches the objects that it is meant for", { skip }, async () =
       spec: { selector, ports: [{ port: 2479, targetPort: "etcd-2479" }] },
     });
     has(`Service/${name}-peers`, { spec: { selector } });
-    const own = { podSelector: { matchExpressions: [{ values: ["N", "N-reader", "N-hook"] }] } };
+    const own = { podSelector: { matchExpressions: [{ values: ["N", "N-reader"] }] } };
     const peers = ["N", "N-reader"].map((each) => ({ podSelector: podsOf(each) }));
     const ingress = [
       { ports: [{ port: "http" }, { port: "etcd-2479" }], from: [own, client] },
@@ -589,7 +588,7 @@ test("digests, labels and names that look like numbers arrive whole", { skip }, 
     image: { tag: "sha256:abc" },
     storage: { className: "123" },
     tls: { source: "secret", existingSecret: "123" },
-    token: { existingSecret: "123", adminSecret: "123" },
+    token: { existingSecret: "123" },
     backups: { target: "s3://a", existingClaim: "123", environmentSecret: "123", keySecret: "123" },
     monitoring: { enabled: true, existingSecret: "123", labels },
   });

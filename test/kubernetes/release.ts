@@ -90,9 +90,9 @@ export class Release {
   }
 
   /** Unpacks the chart of an earlier release into a folder, and returns its path. */
-  async previousChart(folder: string, commit = previousCommit): Promise<string> {
+  async previousChart(folder: string): Promise<string> {
     const script = 'git -C "$0" archive "$1" deploy/helm | tar -x -C "$2"';
-    await this.run("sh", "-c", script, root, commit, folder);
+    await this.run("sh", "-c", script, root, previousCommit, folder);
     return join(folder, "deploy/helm/flotilla");
   }
 

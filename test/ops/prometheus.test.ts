@@ -139,7 +139,7 @@ test(
       (await prometheus.query(alert)).length === 0 ? true : null,
     );
     const [recovery] = await eventually("a recorded recovery", limits.settleMs, async () => {
-      const results = await prometheus.query("flotilla:recovery_seconds:p99_1h > 0");
+      const results = await prometheus.query("flotilla:outage_seconds:max > 0");
       return results.length > 0 ? results : null;
     });
     context.diagnostic(

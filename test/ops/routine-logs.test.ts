@@ -12,7 +12,6 @@ import { limits } from "../support/limits.ts";
  * So a slow machine does not fail the test.
  */
 const allowed = [
-  ["--log-retained-bytes", 0],
   ["this process was paused", 0],
   ["have no leader yet", 10_000],
   ["shards have no majority because nodes are away", 10_000],
@@ -30,7 +29,7 @@ test("routine operations log no warning and no stack trace", async (context) => 
   const { cluster, directory, urls } = await startCluster(context, {
     // Short logs make leaders send snapshots, as they do in a cluster with real data.
     flags: [
-      "--log-retained-bytes=64KiB",
+      "--memory-budget=512MiB",
       "--log-disk-bytes=0",
       `--request-timeout-ms=${limits.settleMs}`,
     ],

@@ -81,14 +81,10 @@ async function locks(write: Write): Promise<readonly Probe[]> {
 }
 
 async function keptAnswers(write: Write): Promise<readonly Probe[]> {
-  const hasPrevious = JSON.stringify(await write("GET /openapi.json")).includes(
-    '"name":"previous"',
-  );
-  const previous = hasPrevious ? "previous" : "prev";
-  const success = [{ op: "put", key: "n/txn", value: "2", [previous]: true }];
+  const success = [{ op: "put", key: "n/txn", value: "2", previous: true }];
   const requests: readonly Request[] = [
     ["POST /v1/kv/n/count?op=increment", null, { "idempotency-key": "increment" }],
-    [`PUT /v1/kv/n/put?${previous}=1`, "2", { "idempotency-key": "put" }],
+    ["PUT /v1/kv/n/put?previous=1", "2", { "idempotency-key": "put" }],
     ["POST /v1/txn", { success }, { "idempotency-key": "txn" }],
   ];
   for (const key of ["count", "put", "txn"]) {

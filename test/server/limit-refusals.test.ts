@@ -14,7 +14,6 @@ import { overloadOf, reasonOf, tooManyTransactions } from "../../server/routing/
 import { flotillaWith } from "../support/command.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import { startServer, type TestServer } from "./support.ts";
-import { deprecatedSettings } from "../../server/base/config/deprecated.ts";
 
 /** A request, or a function that meets a limit and returns the text of the refusal. */
 type Attempt = InjectOptions | ((server: TestServer) => Promise<string> | string);
@@ -372,7 +371,7 @@ const table: readonly Limit[] = [
   {
     name: "watches and waits",
     config: { watchersMax: 0 },
-    says: ["0 watches", "--memory-budget", "--watchers-max"],
+    says: ["0 watches", "--memory-budget"],
     attempts: [
       http("GET watch"),
       http("GET kv/a?wait=1s"),
@@ -423,7 +422,6 @@ test("every size in the manual, and every flag of a maximum, has a case", async 
   }
   const named = new Set(table.flatMap(({ says }) => says));
   const missing = Object.keys(settingsTable)
-    .filter((name) => !(name in deprecatedSettings))
     .map((name) => `--${flagOf(name)}`)
     .filter((flag) => /-max(-|$)/.test(flag) && !named.has(flag));
   assert.deepEqual(

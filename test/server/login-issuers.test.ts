@@ -136,11 +136,11 @@ test("only a fetch after its arrival refuses the key of a JWT, whatever its iat"
   }
 });
 
-test("a JWT needs one of several audiences, or their whole text", async (context) => {
+test("a JWT needs one of several audiences", async (context) => {
   const { verifier, check } = await start(context, false, "test,api://store,");
   const audiences = ["test", ["a", "api://store"], "test,api://store,", "", "api"];
   const results = await Promise.all(audiences.map((aud) => check({ aud })));
-  assert.deepEqual(results, ["ok", "ok", "ok", "audience", "audience"]);
+  assert.deepEqual(results, ["ok", "ok", "audience", "audience", "audience"]);
   assert.match(verifier.facts()[0]?.terms ?? "", / for api:..store,test$/);
   const flags = readConfig(["--login-audience=a", "--login-audience=b"], {}, "");
   assert.partialDeepStrictEqual(flags, { config: { loginAudience: "a,b" } });

@@ -1,6 +1,5 @@
 import assert from "node:assert/strict";
 import { after, before, describe, test } from "node:test";
-import { currentNamesOnly } from "../../client/connection/http/wire.ts";
 import { meanings } from "../../server/protocols/http/node/openapi-meanings.ts";
 import { limits } from "../support/limits.ts";
 import { readEvents } from "../support/sse.ts";
@@ -108,14 +107,6 @@ function isOfType(value: unknown, type: string): boolean {
   }
 }
 
-/** Leaves deprecated names out of a document. */
-function withoutDeprecated(_name: string, value: unknown): unknown {
-  if (Array.isArray(value)) {
-    return value.filter((each) => each !== undefined);
-  }
-  return typeof value === "object" && value !== null && "deprecated" in value ? undefined : value;
-}
-
 describe("the names, types and units in the API reference", () => {
   let server: TestServer;
   let components: Readonly<Record<string, Schema>>;
@@ -151,10 +142,7 @@ describe("the names, types and units in the API reference", () => {
 
   before(async () => {
     server = await startServer();
-    const reference = JSON.parse(
-      (await server.request({ url: "/openapi.json" })).payload,
-      withoutDeprecated,
-    ) as {
+    const reference = JSON.parse((await server.request({ url: "/openapi.json" })).payload) as {
       paths: Readonly<Record<string, Readonly<Record<string, Operation>>>>;
       components: { schemas: Readonly<Record<string, Schema>> };
     };
@@ -277,7 +265,6 @@ describe("the names, types and units in the API reference", () => {
         url,
         headers: {
           ...(isJson ? { "content-type": "application/json" } : {}),
-          ...currentNamesOnly,
           ...given,
         },
         payload: isJson ? JSON.stringify(body) : (body ?? ""),

@@ -172,7 +172,6 @@ describe("the API's description", () => {
       "delay",
       "at",
       "job_state",
-      "prev",
     ]);
     assert.ok(names("/v1/kv", "get").includes("delimiter"));
     assert.ok(names("/v1/locks", "put").includes("key64"));

@@ -92,13 +92,13 @@ test("a folder of processes on a missing disk stops the start", async (context) 
 test("a further process has its own id, ports and files, and a part of the budgets", () => {
   const machine = configOf(
     "--processes=4 --data=d --node-id=b --initial-cluster=a=[::1]:6000,b=[::1]:7080 --etcd-listen=2379 " +
-      "--http-advertise=b:80 --memory-budget=8GiB --node-token-file=t --row-cache-bytes=1MiB",
+      "--http-advertise=b:80 --memory-budget=8GiB --node-token-file=t",
   );
   const place = { number: 3, count: 4, firstId: NodeId("b"), join: ["127.0.0.1:7080"] };
   assert.partialDeepStrictEqual(settingsOfProcess(machine, place), {
     ...{ nodeId: "b.3", machine: "b", data: join("d", "processes", "3"), nodeTokenFile: "t.3" },
     ...{ httpPort: 8082, peerPort: 7082, httpAdvertise: "b:82", peerAdvertise: "[::1]:7082" },
-    ...{ memoryBudget: 2 * GiB, watchersMax: 20_000, rowCacheBytes: 2 ** 20 },
+    ...{ memoryBudget: 2 * GiB, watchersMax: 20_000, rowCacheBytes: GiB / 16 },
     ...{ logDiskBytes: GiB / 4, backupFeedBytes: GiB / 4, join: place.join },
   });
   const { initialCluster, etcdListen } = settingsOfProcess(machine, place);

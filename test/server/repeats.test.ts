@@ -161,7 +161,7 @@ describe("A digest of the body", () => {
       { digest: `SHA-256=${of("sha256")}` },
       { digest: `unixsum=7, sha-512=${of("sha512")}` },
       { digest: `md5=${of("md5")}` },
-      { digest: `sha=${hash("sha1", body)}` },
+      { digest: `sha=${of("sha1")}` },
       { "content-digest": `sha-256=:${of("sha256")}:` },
       { "repr-digest": `sha-512=:${of("sha512")}:` },
       { "content-md5": of("md5") },
@@ -180,8 +180,7 @@ describe("A digest of the body", () => {
 
   test("passes if it is right, or if `Digest` has an unknown algorithm", async () => {
     for (const body of ["small", state(1_100_000)]) {
-      const ofHex = { digest: `sha-256=${btoa(hash("sha256", body))}` };
-      for (const headers of [...headersOf(body), ofHex, { digest: "crc32c=AAAAAA==" }]) {
+      for (const headers of [...headersOf(body), { digest: "crc32c=AAAAAA==" }]) {
         assert.ok((await send("PUT /v1/kv/a", undefined, body, headers)).statusCode < 300);
       }
     }

@@ -60,7 +60,7 @@ export const headerNames = {
   allowClosed: "flotilla-allow-closed",
 } as const;
 
-/** Asks a node to leave deprecated members and headers out of its answer. */
+/** Without this, a node of 0.8.0 sends many members of an answer twice, under two names. */
 export const currentNamesOnly = { [headerNames.accept]: "*/*; deprecated=no" } as const;
 
 /** Headers of answers. */

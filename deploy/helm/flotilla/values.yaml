@@ -45,9 +45,6 @@ tls:
 token:
   # A secret whose entry `token` is the first administrator's token. Default: a random token.
   existingSecret: ""
-  # Only for images up to 0.3.0: a secret whose entry `token` lets a pod remove its node. Default:
-  # the first token, which is valid only until another administrator has one.
-  adminSecret: ""
   # Longest time for which a node that is cut off accepts a revoked token, such as 5m. It then
   # serves no client; see docs/security.md. Default: no limit.
   revocationDelayMax: ""

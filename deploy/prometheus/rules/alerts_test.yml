@@ -191,7 +191,7 @@ tests:
         eval_time: 9m
         exp_samples: [{ labels: '{job="kv",shard="1"}', value: 0.9 }]
 
-  - name: Slow failovers show in the recovery time
+  - name: Slow failovers raise an alert
     interval: 15s
     input_series:
       - {
@@ -207,9 +207,6 @@ tests:
           values: "0x20 8x60",
         }
     promql_expr_test:
-      - expr: round(flotilla:recovery_seconds:p50_1h, 0.1)
-        eval_time: 10m
-        exp_samples: [{ labels: '{job="kv"}', value: 6.5 }]
       - expr: ALERTS{alertname="FlotillaFailoverSlow",alertstate="firing"}
         eval_time: 10m
         exp_samples:

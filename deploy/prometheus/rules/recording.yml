@@ -39,13 +39,6 @@ groups:
           max by (job, namespace, cluster) (flotilla_cluster_voters{state="connected"}) / max by (job, namespace, cluster) (sum by (job, namespace, cluster, instance) (flotilla_cluster_voters))
           or max by (job, namespace, cluster) (flotilla_cluster_members{state="connected"}) / max by (job, namespace, cluster) (sum by (job, namespace, cluster, instance) (flotilla_cluster_members))
 
-      # Deprecated: use flotilla:outage_seconds:max. These two end at 60 s, and include hand-overs
-      # and the view of nodes that were cut off.
-      - record: flotilla:recovery_seconds:p50_1h
-        expr: histogram_quantile(0.5, sum by (job, namespace, cluster, le) (increase(flotilla_shard_leaderless_seconds_bucket[1h])))
-      - record: flotilla:recovery_seconds:p99_1h
-        expr: histogram_quantile(0.99, sum by (job, namespace, cluster, le) (increase(flotilla_shard_leaderless_seconds_bucket[1h])))
-
       - record: flotilla:http_requests:rate1m
         expr: sum by (job, namespace, cluster, method) (rate(flotilla_http_requests_total[1m]))
       # Only 5xx responses count as errors. 4xx responses are expected, for example when a condition

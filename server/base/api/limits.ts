@@ -36,7 +36,7 @@ const limits = {
   clientMemory: ["a client may use", "bytes", memory],
   requestMemory: ["one request may use", "bytes", memory],
   deadlines: ["their deadlines may use", "bytes", memory],
-  watchers: ["a node may have", "watches and waits", `${memory}, or --watchers-max`],
+  watchers: ["a node may have", "watches and waits", memory],
   transfers: ["a node may have", "uploads and downloads", memory],
   clientTransfers: ["a client may have", "uploads and downloads", memory],
 } as const;

@@ -13,9 +13,8 @@ export function budgetsOf(machine: Config, count: number, memoryBytes: number): 
     : Math.min(machine.memoryBudget, part(memoryBytes));
   // Directories beyond `--processes` must start even if the budget has no room for them.
   const memoryBudget = Math.max(memoryBudgetMin, share);
-  const limits = Object.entries(planMemory(memoryBudget)).filter(([name]) => !given.has(name));
   return {
-    ...Object.fromEntries(limits),
+    ...planMemory(memoryBudget),
     memoryBudget,
     logDiskBytes: part(logDiskBytes),
     backupFeedBytes: part(backupFeedBytes),

@@ -22,7 +22,6 @@ import { etcdSettings } from "./etcd.ts";
 import { loginRules, loginSettings } from "./login.ts";
 import { type LogFormat, logFormats, type LogLevel, logLevels } from "../runtime/log.ts";
 import { type MemoryPlan, planMemory } from "./memory-plan.ts";
-import { deprecatedSettings, effectiveValues } from "./deprecated.ts";
 import { pathRules } from "./paths.ts";
 import { defaultData } from "./default-data.ts";
 import { processRules, processSettings } from "./processes.ts";
@@ -476,7 +475,6 @@ export type ConfigReading =
   /** Some settings are not valid. Each line describes one error. */
   | { readonly type: "errors"; readonly lines: readonly string[] };
 
-const allSettings = { ...table, ...deprecatedSettings };
 const commands = ["help", "version", "print-config"] as const;
 
 /**
@@ -491,7 +489,7 @@ export function readConfig(
   version: string,
   kept?: SettingsFile,
 ): ConfigReading {
-  const withoutFile = readSettings(allSettings, commands, argv, env);
+  const withoutFile = readSettings(table, commands, argv, env);
   if (withoutFile.commands.has("help")) {
     return { type: "print", text: usage() };
   }
@@ -501,10 +499,8 @@ export function readConfig(
   const path = withoutFile.values.get("config");
   const file: SettingsFile =
     kept ??
-    (typeof path === "string"
-      ? readSettingsFile(path, allSettings)
-      : { variables: {}, errors: [] });
-  const reading = readSettings(allSettings, commands, argv, env, file.variables);
+    (typeof path === "string" ? readSettingsFile(path, table) : { variables: {}, errors: [] });
+  const reading = readSettings(table, commands, argv, env, file.variables);
   const sources = new Map([...reading.texts].map(([name, it]) => [variableOf(name), it.source]));
   const variables = [...sources.keys()];
   const misspelled = misspelledVariables(env, variables, (name) => sources.get(name) === "flag");
@@ -542,17 +538,16 @@ function usage(): string {
     "  --help              show this",
     "  --version           show the version",
     "  --print-config      show the settings in force, and where each comes from",
-    helpText(allSettings),
+    helpText(table),
   ].join("\n");
 }
 
-/** Returns the output of `--print-config`. It has deprecated settings only if they are given. */
+/** Returns the output of `--print-config`. */
 function printed(reading: SettingValues, file: SettingsFile, env: Environment): string {
   const ofLibraries = libraryVariables
     .filter((name) => name in file.variables)
     .map((name) => `${name} = (not shown)  # ${env[name] ? "environment" : "file"}`);
   return [...reading.texts]
-    .filter(([name, { source }]) => source !== "default" || !(name in deprecatedSettings))
     .map(([name, { text, source }]) => `${flagOf(name)} = ${text}  # ${source}`)
     .concat(ofLibraries)
     .join("\n");
@@ -566,11 +561,11 @@ export function defaultConfig(changes: Partial<Config> = {}): Config {
 }
 
 /** All settings, from which docs/configuration.md is generated. */
-export const settingsTable: SettingsTable = allSettings;
+export const settingsTable: SettingsTable = table;
 
 function configOf(reading: SettingValues): Config {
   // `readSettings` parsed each value with the row of the same name, so the types match.
-  const values = effectiveValues(reading.values) as ValuesOf<typeof table>;
+  const values = Object.fromEntries(reading.values) as ValuesOf<typeof table>;
   const nodeId = values.nodeId ?? NodeId("n1");
   const isNamed = values.nodeId !== null;
   const { initialCluster, join } = founderOrGuest(values, nodeId);

@@ -78,9 +78,7 @@ function apiServerOf({
 export class JwtVerifier implements LoginVerifier {
   readonly names: readonly string[];
   readonly #issuers: readonly LoginIssuer[];
-  readonly #audiences: readonly string[];
-  /** The values of `aud` that are valid. */
-  readonly #accepted: string[];
+  readonly #audiences: string[];
   readonly #options: VerifierOptions;
   /** Accepted JWTs, oldest first. */
   readonly #known = new Map<string, Login>();
@@ -99,8 +97,6 @@ export class JwtVerifier implements LoginVerifier {
   constructor(sources: readonly IssuerSource[], audience: string, options: VerifierOptions) {
     this.names = sources.map(({ name }) => name);
     this.#audiences = [...new Set(audience.split(","))].filter((it) => it !== "").sort();
-    // Up to release 0.5.0, a text with commas was one audience.
-    this.#accepted = [...this.#audiences, audience];
     this.#options = options;
     this.#issuers = sources.map((source) => {
       const issuer = source.name;
@@ -269,7 +265,7 @@ export class JwtVerifier implements LoginVerifier {
     try {
       const { payload } = await jwtVerify(token, ({ alg }) => key.forHeader({ alg }), {
         algorithms,
-        audience: this.#accepted,
+        audience: this.#audiences,
         requiredClaims: ["exp"],
         clockTolerance: toleranceMs / 1000,
         currentDate: new Date(this.#options.wallClock()),

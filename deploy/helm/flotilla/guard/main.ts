@@ -2,7 +2,7 @@
 // voters' StatefulSet, and SECONDS the grace period of its pods.
 // The program needs only Node.js, so it runs in the image of any release.
 import { resolve4, resolve6 } from "node:dns/promises";
-import { appendFileSync, existsSync, readFileSync } from "node:fs";
+import { appendFileSync, readFileSync } from "node:fs";
 import { isIPv6 } from "node:net";
 import { networkInterfaces } from "node:os";
 import { setTimeout as delay } from "node:timers/promises";
@@ -18,10 +18,8 @@ const { env } = process;
 const { FLOTILLA_NODE_ID: pod = "", NAMESPACE: namespace = "" } = env;
 const { KUBERNETES_SERVICE_HOST: host = "", KUBERNETES_SERVICE_PORT: port } = env;
 
-/** Nodes of 0.3.0 and earlier write no token of their own. */
 function readNodeToken(): string {
-  const files = [env["FLOTILLA_NODE_TOKEN_FILE"] ?? "", "/run/flotilla/admin/token"];
-  return readFileSync(files.find(existsSync) ?? "/run/flotilla/keys/token", "utf8");
+  return readFileSync(env["FLOTILLA_NODE_TOKEN_FILE"] ?? "", "utf8");
 }
 
 /** Asks the DNS directly, because /etc/hosts keeps the name as long as the pod runs. */

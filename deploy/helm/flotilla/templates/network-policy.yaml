@@ -20,8 +20,7 @@ spec:
             matchExpressions:
               - key: app.kubernetes.io/name
                 operator: In
-                # A rollback to chart 0.3.0 runs a job with the last of these labels.
-                values: [{{ $name }}, {{ $name }}-reader, {{ if ($.Values.standby).target }}{{ $name }}-follower, {{ end }}{{ $name }}-hook]
+                values: [{{ $name }}, {{ $name }}-reader{{ if ($.Values.standby).target }}, {{ $name }}-follower{{ end }}]
         {{- toYaml . | nindent 8 }}
       {{- end }}
     # Only nodes may call the peer port. The last reader still needs it when it leaves.

@@ -167,9 +167,6 @@ spec:
             - { name: tmp, mountPath: /tmp }
             {{- if $isGuarded }}
             - { name: guard, mountPath: /run/flotilla/guard, readOnly: true }
-            {{- if $values.token.adminSecret }}
-            - { name: admin, mountPath: /run/flotilla/admin, readOnly: true }
-            {{- end }}
             {{- end }}
             {{- if ($values.login).caConfigMap }}
             - { name: login, mountPath: /run/flotilla/login, readOnly: true }
@@ -200,10 +197,6 @@ spec:
         {{- if $isGuarded }}
         - name: guard
           configMap: { name: {{ $name }}-guard }
-        {{- with $values.token.adminSecret }}
-        - name: admin
-          secret: { secretName: {{ . | quote }}, defaultMode: 0440, optional: true }
-        {{- end }}
         {{- end }}
         {{- with ($values.login).caConfigMap }}
         - name: login

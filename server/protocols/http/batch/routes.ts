@@ -21,8 +21,6 @@ import { isReplay, sendJson } from "../kit/responses.ts";
 import { callOf, consistencyOf, readParameters, type Routes } from "../kit/route-kit.ts";
 import { compareOf, compareSchema } from "./compares.ts";
 import { RivalCounts } from "./rival-counts.ts";
-import { withOldHeader, withOldResults } from "../deprecated/answers.ts";
-import { safeResults } from "../deprecated/large-values.ts";
 
 /**
  * Adds the routes for several keys. POST /v1/batch runs independent operations. POST /v1/txn makes
@@ -52,8 +50,7 @@ export const batchRoutes: Routes = (app, kit) => {
       request.exchange.holdAnswer(answer.valueBytes);
       await runWork(answer.valueBytes, () => {
         const results = answer.results.map((each) => jsonBatchResult(each, request.id));
-        const shown = withOldResults(request, safeResults(request, { results }).results);
-        sendJson(reply, request.exchange, 200, { results: shown });
+        sendJson(reply, request.exchange, 200, { results });
       });
     },
   );
@@ -81,13 +78,13 @@ export const batchRoutes: Routes = (app, kit) => {
       const bytes = result.results.reduce((sum, each) => sum + valueBytesOf(each), 0);
       request.exchange.holdAnswer(bytes);
       if (isReplay(request, replayed)) {
-        void reply.headers(withOldHeader(request, "Flotilla-Replayed", "true"));
+        void reply.header("Flotilla-Replayed", "true");
       }
       const [, session] = sessionHeader(request.headers, { ...served, value: result });
       void reply.type("application/json").header("Flotilla-Session", session);
       const rivals = result.succeeded ? null : countRivals(rivalCounts, compares, request);
       return runWork(bytes, () => {
-        const answer = safeResults(request, jsonTransaction(served, ran));
+        const answer = jsonTransaction(served, ran);
         return JSON.stringify(rivals === null ? answer : { ...answer, rivals });
       });
     },

@@ -47,8 +47,6 @@ export class CombinedPart implements HttpKeyRequest, KeyReply {
     this.coalescer = whole.coalescer;
     this.#whole = whole;
     this.#index = index;
-    // Combined requests are newer than all deprecated names, so their answers never have them.
-    this.headers.accept = "*/*; deprecated=no";
   }
 
   /** Admits the part and calls its handler. An error becomes the answer to this part alone. */

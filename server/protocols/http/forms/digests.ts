@@ -91,12 +91,9 @@ export class BodyDigests {
   verify(trailers: Fields = {}): void {
     for (const { header, algorithm, digest } of [...this.#sent, ...sentDigests(trailers)]) {
       const actual = this.#hashes.get(algorithm)?.copy().digest();
-      if (actual === undefined && header === "Digest") {
-        // Earlier releases accept this trailer without an announcement.
-        continue;
-      }
       if (actual === undefined) {
-        const only = algorithm === "md5" ? "" : " must have only sha-256, and it";
+        const only =
+          algorithm === "md5" || header === "Digest" ? "" : " must have only sha-256, and it";
         const detail = `as a trailer, ${header}${only} must be named in Trailer`;
         throw new ServiceError("bad_request", detail);
       }
@@ -126,22 +123,13 @@ function sentDigests(fields: Fields): readonly SentDigest[] {
   ];
 }
 
-/**
- * Earlier releases ignore `Digest`. So it may have unknown algorithms, and a right digest passes in
- * each usual spelling: base64, hexadecimal, or base64 of the hexadecimal text.
- */
+/** Parses `Digest`, and ignores its unknown algorithms. */
 function parseOld(field: string): readonly SentDigest[] {
   return field.split(",").flatMap((member) => {
     const [, name = "", text = ""] = /^([\w-]+)\s*=\s*[:"]?([^:";]*)/.exec(member.trim()) ?? [];
     const algorithm = name.toLowerCase();
-    const bytes = oldAlgorithms.get(algorithm)?.bytes;
-    if (bytes === undefined) {
-      return [];
-    }
-    const decoded = Buffer.from(text, "base64");
-    const spellings = [text, decoded.toString("latin1").trim()];
-    const hex = spellings.find((each) => each.length === 2 * bytes && /^[\da-f]+$/i.test(each));
-    return { header: "Digest", algorithm, digest: hex ? Buffer.from(hex, "hex") : decoded };
+    const digest = Buffer.from(text, "base64");
+    return oldAlgorithms.has(algorithm) ? { header: "Digest", algorithm, digest } : [];
   });
 }
 

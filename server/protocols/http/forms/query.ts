@@ -12,7 +12,6 @@ import {
   ttlExcess,
 } from "./duration.ts";
 import { decodePercent, splitTarget } from "./percent.ts";
-import { currentParameter } from "../deprecated/requests.ts";
 
 /** A query parameter, with its parser and its documentation. */
 export interface Parameter<Value> {
@@ -81,7 +80,7 @@ function readAll(
       continue;
     }
     const mark = pair.indexOf("=");
-    const name = currentParameter(parameterNameOf(pair), parameters);
+    const name = parameterNameOf(pair);
     const parameter = parameters.get(name);
     if (parameter === undefined) {
       throw unknownParameter(name, [...parameters.keys()]);

@@ -1,7 +1,6 @@
 import type { ServerResponse } from "node:http";
 import type { FastifyReply } from "fastify";
 import type { Log } from "../../../base/runtime/log.ts";
-import { addOldHeaders } from "../deprecated/answers.ts";
 import type { HeaderList } from "./responses.ts";
 
 const pacedBytes = 64 * 1024;
@@ -30,7 +29,6 @@ export async function sendStream(
         return;
       }
       if (!response.headersSent) {
-        addOldHeaders(request, headers);
         reply.hijack();
         response.writeHead(status, headers);
       }

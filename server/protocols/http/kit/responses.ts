@@ -2,7 +2,6 @@ import { Buffer } from "node:buffer";
 import type { FastifyReply, FastifyRequest, onSendHookHandler } from "fastify";
 import { sessionHeader } from "../forms/session-token.ts";
 import type { Exchange } from "./exchange.ts";
-import { addOldHeaders } from "../deprecated/answers.ts";
 
 /** Headers as a flat list: name, value, name, value. Node sends this form without checks. */
 export type HeaderList = string[];
@@ -40,7 +39,6 @@ export function sendRaw(
 ): void {
   reply.request.exchange.holdAnswer(body?.length ?? 0);
   reply.request.exchange.meter?.countOut(body?.length ?? 0);
-  addOldHeaders(reply.request, headers);
   reply.hijack();
   reply.raw.writeHead(status, headers);
   if (body === null) {

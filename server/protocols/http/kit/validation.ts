@@ -4,7 +4,6 @@ import type { Options } from "@fastify/ajv-compiler";
 import type { FastifySchema, FastifySchemaCompiler, FastifyServerOptions } from "fastify";
 import { formError } from "../forms/json-errors.ts";
 import { textRefusal } from "../forms/json-body.ts";
-import { currentBody, keepFingerprint } from "../deprecated/requests.ts";
 
 const require = createRequire(import.meta.url);
 
@@ -36,15 +35,10 @@ export function lazyValidation(): FastifySchemaCompiler<FastifySchema> {
     // The compiler expects an object with the member `schema`, although its type asks for the
     // schema itself.
     const compiled = once(() => compile()({ schema }));
-    return (sent: unknown) => {
+    return (body: unknown) => {
       const validate = compiled();
-      const isCurrent = validate(sent) === true;
-      const body = isCurrent ? sent : currentBody(sent);
-      if (!isCurrent && validate(body) !== true) {
-        return { error: formError(validate.errors ?? []) };
-      }
-      const error = textRefusal(body);
-      return error === null ? isCurrent || { value: keepFingerprint(body, sent) } : { error };
+      const error = validate(body) === true ? textRefusal(body) : formError(validate.errors ?? []);
+      return error === null || { error };
     };
   };
 }

@@ -1,7 +1,6 @@
 import { Buffer } from "node:buffer";
 import type { Revision, Served } from "../../../base/api/service.ts";
 import type { LiveRecord } from "../../../../storage/commands/queries.ts";
-import { safeRecord } from "../deprecated/large-values.ts";
 import { digestField } from "../forms/digests.ts";
 import { jsonRecord } from "../forms/json-values.ts";
 import type { CommandOutcome, KeyRecord } from "../../../../storage/commands/commands.ts";
@@ -98,7 +97,6 @@ export function sendChange(
  * record was too large to keep.
  */
 export function previousMember(
-  request: HttpKeyRequest,
   wanted: boolean,
   previous: KeyRecord | null,
   { isAbridged }: Pick<CommandOutcome, "isAbridged">,
@@ -108,5 +106,5 @@ export function previousMember(
   }
   return isAbridged
     ? ',"previous_omitted":true'
-    : `,"previous":${JSON.stringify(previous && safeRecord(request, jsonRecord(previous)))}`;
+    : `,"previous":${JSON.stringify(previous && jsonRecord(previous))}`;
 }

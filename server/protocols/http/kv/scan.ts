@@ -2,7 +2,6 @@ import { Readable } from "node:stream";
 import type { FastifyReply, FastifyRequest } from "fastify";
 import { problemOf } from "../forms/problem.ts";
 import { itemBytes, metadataBytes } from "../../../../storage/commands/queries.ts";
-import { safeItem } from "../deprecated/large-values.ts";
 import { itemText, jsonKey } from "../forms/json-values.ts";
 import {
   checkedRange,
@@ -127,12 +126,7 @@ export async function scan(
   }
   const room = roomOfPage(request.exchange.hold, formsOfItem);
   const { body, prefixes, next, listing } = await kit.keyspace.page(range, call, async (each) => {
-    const body = new PageBody((item) => {
-      const text = itemText(item, !form.keys_only);
-      return form.keys_only || item.record.large === undefined
-        ? text
-        : JSON.stringify(safeItem(request, JSON.parse(text) as object));
-    });
+    const body = new PageBody((item) => itemText(item, !form.keys_only));
     const prefixes: object[] = [];
     const next = await takePage(each, range, room, (listed) =>
       "key" in listed ? body.add(listed) : prefixes.push(jsonKey(listed.prefix)),

@@ -24,7 +24,6 @@ import {
   refuseBody,
   type RouteKit,
 } from "../kit/route-kit.ts";
-import { oldLength } from "../deprecated/answers.ts";
 import {
   atDescription,
   atForm,
@@ -185,7 +184,7 @@ export function sendPut(
   const { headers } = request;
   const isHashed = large === null && (hasDigest(headers) || wantsDigest(headers));
   const summary = large === null ? "" : `,"large":${JSON.stringify(jsonLarge(large))}`;
-  const previous = previousMember(request, form.previous, result.previous, served.value);
+  const previous = previousMember(form.previous, result.previous, served.value);
   const name = isKeyNew ? `${JSON.stringify(jsonKey(key)).slice(1, -1)},` : "";
   sendChange(request, reply, served, {
     status: result.created ? 201 : 200,
@@ -210,7 +209,7 @@ export async function remove(kit: RouteKit, write: WriteOf<"delete">): Promise<v
   sendChange(request, reply, served, {
     status: 200,
     etag: null,
-    body: `{"deleted":${deleted},${rewritten ? '"rewritten":true,' : ""}"revision":"${revision}"${previousMember(request, form.previous, previous, served.value)}}\n`,
+    body: `{"deleted":${deleted},${rewritten ? '"rewritten":true,' : ""}"revision":"${revision}"${previousMember(form.previous, previous, served.value)}}\n`,
   });
 }
 
@@ -252,7 +251,7 @@ export async function append(kit: RouteKit, write: WriteOf<"append">): Promise<v
   const { result } = served.value;
   const { value: bytes } = jsonValue(result.value);
   // The length is empty for a client that may not read the key.
-  const length = bytes === "" ? "" : `,"value_bytes":${bytes}${oldLength(request, bytes)}`;
+  const length = bytes === "" ? "" : `,"value_bytes":${bytes}`;
   sendChange(request, reply, served, {
     status: result.created ? 201 : 200,
     etag: result.revision,

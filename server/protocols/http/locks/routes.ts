@@ -28,7 +28,6 @@ import {
 } from "../kit/route-kit.ts";
 import { endOfPrefix } from "../../../../storage/disk/key-ranges.ts";
 import { nextLink, readCursor, writeCursor } from "../forms/cursor.ts";
-import { withOldMembers } from "../deprecated/answers.ts";
 
 const bareRoute = "/v1/locks";
 /** Maximum size of a body. The longest owner and value fit, even fully escaped in JSON. */
@@ -202,8 +201,7 @@ async function onList(
   await runWork(jsonGrowthMax * locksBytes(locks), () => {
     const items = locks.map(({ name, lock }) => ({ ...jsonKey(name), ...jsonLock(lock) }));
     const rest = { more, ...(cursor === null ? {} : { next_cursor: cursor }) };
-    const page = withOldMembers(request, "/v1/locks", { items, ...rest });
-    sendJson(reply, request.exchange, 200, page, links);
+    sendJson(reply, request.exchange, 200, { items, ...rest }, links);
   });
 }
 

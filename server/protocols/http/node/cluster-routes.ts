@@ -24,7 +24,6 @@ import {
   withKey64,
 } from "../kit/route-kit.ts";
 import { jsonCluster, jsonLoads } from "../../../base/api/cluster-json.ts";
-import { withOldMembers } from "../deprecated/answers.ts";
 
 const tags = ["cluster"];
 const ringForm = queryForm({ key64: key64Parameter() });
@@ -43,7 +42,7 @@ export const clusterRoutes: Routes = (app, kit) => {
     const key = keyOfRequest(path, ring, key64);
     const shard = kit.service.ring().shardOf(key);
     const home = view.shards.find(({ id }) => id === shard);
-    return withOldMembers(request, ring, {
+    return {
       ...jsonKey(key),
       shard,
       hash: hashOf(key),
@@ -52,7 +51,7 @@ export const clusterRoutes: Routes = (app, kit) => {
       leader_http_address: kit.keyspace.leaderAddressOf(key),
       voters: home?.voters ?? [],
       learners: home?.learners ?? [],
-    });
+    };
   };
   app.get("/v1/cluster/tokens", { config: { access: "user", docs: tokensDocs } }, (request) => {
     refuseQuery(request);
@@ -67,7 +66,7 @@ export const clusterRoutes: Routes = (app, kit) => {
       const document = jsonCluster(service.cluster(), service.restores);
       const isShared = request.socket.localPort === kit.config.httpSharedPort;
       const own = { flotilla_version: version, ...(isShared && { is_shared_port: true }) };
-      return withOldMembers(request, "/v1/cluster", { ...document, ...own });
+      return { ...document, ...own };
     },
   );
   app.get("/v1/nodes", { config: { access: "metrics", docs: nodesDocs } }, async (request) => {

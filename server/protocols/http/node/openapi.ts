@@ -2,7 +2,6 @@ import type { FastifyInstance } from "fastify";
 import type { RouteAccess } from "../kit/route-access.ts";
 import type { ResponseDocs, RouteDocs } from "../kit/route-kit.ts";
 import { type OpenApiObject, OpenApiSchemas } from "./openapi-schemas.ts";
-import { withDeprecatedNames } from "../deprecated/openapi.ts";
 
 interface DescribedRoute {
   readonly access: RouteAccess;
@@ -37,10 +36,7 @@ Counters such as revisions have 64 bits, and are sent as decimal text. Names tha
 those that end in \`_ms\` are milliseconds. A member without a value is \`null\` or left out.
 
 Errors are \`application/problem+json\` (RFC 9457) with a stable \`code\`. 503 means that nothing was changed. 504 means that
-the outcome is unknown.
-
-Answers leave out deprecated members and headers if the request has \`Accept: */*; deprecated=no\`.
-\`/docs/json\` and \`/docs/yaml\` are deprecated addresses of this document, \`/openapi.json\`.`;
+the outcome is unknown.`;
 
 /**
  * Collects the routes of a server that have a description. Call this function before any route is
@@ -63,7 +59,7 @@ export function describeRoutes(app: FastifyInstance, version: string): () => Ope
     }
   });
   let document: OpenApiObject | null = null;
-  return () => (document ??= withDeprecatedNames(documentOf(routes, version)));
+  return () => (document ??= documentOf(routes, version));
 }
 
 function documentOf(routes: readonly DescribedRoute[], version: string): OpenApiObject {

@@ -4,7 +4,6 @@ import { forwardedPrefix } from "../forms/forwarded-prefix.ts";
 import { libraryFile } from "../kit/browser-libraries.ts";
 import { addPage, noncePolicy, type Routes } from "../kit/route-kit.ts";
 import type { OpenApiObject } from "./openapi-schemas.ts";
-import { oldDocumentPaths } from "../deprecated/openapi.ts";
 
 /** Everybody may read the reference, because it shows nothing of the cluster. */
 const config = { access: "public" } as const;
@@ -21,19 +20,14 @@ const viewerFiles = [
  */
 export function referenceRoutes(describe: () => OpenApiObject): Routes {
   return (app) => {
-    for (const [url, type] of [
-      ["/openapi.json", "application/json"],
-      ...oldDocumentPaths,
-    ] as const) {
-      addPage(app, url, ({ headers }, reply) => {
-        const prefix = forwardedPrefix(headers);
-        const servers = prefix === "" ? {} : { servers: [{ url: prefix }] };
-        return reply
-          .header("content-type", type)
-          .header("vary", "origin, x-forwarded-prefix")
-          .send(JSON.stringify({ ...describe(), ...servers }));
-      });
-    }
+    addPage(app, "/openapi.json", ({ headers }, reply) => {
+      const prefix = forwardedPrefix(headers);
+      const servers = prefix === "" ? {} : { servers: [{ url: prefix }] };
+      return reply
+        .header("content-type", "application/json")
+        .header("vary", "origin, x-forwarded-prefix")
+        .send(JSON.stringify({ ...describe(), ...servers }));
+    });
     for (const url of ["/docs", "/docs/"]) {
       addPage(app, url, (_request, reply) => {
         const nonce = randomBytes(16).toString("base64");

@@ -4,7 +4,6 @@ import { ServiceError } from "../../../base/api/errors.ts";
 import { readBody } from "../forms/body-reader.ts";
 import { idempotencyOf } from "../forms/conditions.ts";
 import { revisionOf } from "../forms/json-input.ts";
-import { safeRecord } from "../deprecated/large-values.ts";
 import { jsonKey, jsonRecord } from "../forms/json-values.ts";
 import { parseTarget } from "../forms/keys.ts";
 import {
@@ -154,7 +153,7 @@ async function onTake(
     query.count === null
       ? [await kit.queues.take(wanted, call, idempotency)].filter((each) => each !== null)
       : await kit.queues.takeSeveral({ ...wanted, count: query.count }, call);
-  const items = taken.map((each) => jsonTaken(request, each));
+  const items = taken.map(jsonTaken);
   const [first] = items;
   if (first === undefined) {
     throw new ServiceError(
@@ -172,10 +171,10 @@ function unwantedBody(): ServiceError {
   return new ServiceError("bad_request", detail);
 }
 
-function jsonTaken(request: FastifyRequest, { key, record, owner, token, ttlMs }: TakenKey) {
+function jsonTaken({ key, record, owner, token, ttlMs }: TakenKey) {
   return {
     ...jsonKey(key),
-    record: safeRecord(request, jsonRecord(record)),
+    record: jsonRecord(record),
     owner,
     token: String(token),
     ttl_ms: ttlMs,

@@ -11,7 +11,6 @@ import {
 import { runWork } from "../../../base/runtime/long-work.ts";
 import { type EventData, eventData, EventStream } from "../kit/event-stream.ts";
 import { StreamHeartbeats } from "../kit/heartbeats.ts";
-import { warnOfLargeValue } from "../deprecated/large-values.ts";
 import { jsonKey, jsonRecord, transactionId } from "../forms/json-values.ts";
 import { keyOfBase64 } from "../forms/keys.ts";
 import {
@@ -159,9 +158,6 @@ async function sendEvents(
       if (watch.signal.aborted) {
         break;
       }
-      if (eventsOf(item).some(({ record }) => record?.large !== undefined)) {
-        warnOfLargeValue(request, stream);
-      }
       await sendItem(stream, item, watch);
     }
   } catch (error) {
@@ -172,10 +168,6 @@ async function sendEvents(
     heartbeats.remove(stream);
     stream.end();
   }
-}
-
-function eventsOf(item: WatchItem): readonly ChangeEvent[] {
-  return item.type === "records" ? item.events : item.type === "change" ? [item.event] : [];
 }
 
 /** Sends one item. This is a separate function, because a waiting loop keeps its data alive. */
