@@ -124,7 +124,7 @@ const table: readonly Limit[] = [
       http("POST txn", { compare: [{ key, target: "exists" }] }),
       http(`GET locks/${key}`),
       http(`GET locks?prefix=${key}`),
-      http(`PUT queues/${x(90)}`),
+      http(`PUT queues/${x(89)}/`),
       http(`POST queues/q/?attempts=1&failed=${key}`),
       http(`DELETE queues/${key}?token=1`),
       http(`PATCH queues/${key}?token=1`, {}),
