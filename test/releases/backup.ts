@@ -53,7 +53,7 @@ export async function recordBackup(
   return { files: await pack(target), key, moments };
 }
 
-async function beforeBase(write: Write): Promise<void> {
+export async function beforeBase(write: Write): Promise<void> {
   await write("PUT /v1/namespaces/shop", { quota_bytes: 2 ** 24, history_seconds: 0 });
   for (const name of ["kept", "replaced", "deleted early", "deleted late"]) {
     await write(`PUT /v1/kv/${name.replace(" ", "-")}`, `${name}, from the base`);
@@ -65,7 +65,7 @@ async function beforeBase(write: Write): Promise<void> {
   await write("PUT /v1/roles/reader", { grants: [{ prefix: "k", permissions: ["read"] }] });
 }
 
-async function firstChanges(write: Write): Promise<void> {
+export async function firstChanges(write: Write): Promise<void> {
   await write("PUT /v1/kv/replaced", { from: "a segment" });
   await write("DELETE /v1/kv/deleted-early");
   await write("PUT /v1/kv/expiring?ttl=30d", "for a month");
@@ -78,7 +78,7 @@ async function firstChanges(write: Write): Promise<void> {
   await write("PUT /v1/users/app", { roles: ["reader"] });
 }
 
-async function laterChanges(write: Write): Promise<void> {
+export async function laterChanges(write: Write): Promise<void> {
   await write("POST /v1/kv/count/a?op=increment");
   await write("DELETE /v1/kv/deleted-late");
   await write("PUT /v1/kv/deleted-early", "written again");
@@ -90,7 +90,7 @@ async function laterChanges(write: Write): Promise<void> {
 }
 
 /** Returns everything that a restore keeps. It gives native keys new revisions. */
-export async function stateOf(url: string): Promise<unknown> {
+export async function stateOf(url: string, hasJobStates = true): Promise<unknown> {
   const read = writerTo(url, {});
   const list = async (name: string, ...request: Parameters<Write>) => {
     const items: unknown = (await read(...request))[name];
@@ -107,7 +107,8 @@ export async function stateOf(url: string): Promise<unknown> {
   const pairs = await list("kvs", "POST /v3/kv/range", { key: "AA==", range_end: "AA==" });
   const namespaces = await list("namespaces", "GET /v1/namespaces");
   const users = await list("users", "GET /v1/users");
-  const jobs = only(await list("items", "GET /v1/queues/jobs/?jobs=true"), "key state");
+  const queue = hasJobStates ? await list("items", "GET /v1/queues/jobs/?jobs=true") : [];
+  const jobs = only(queue, "key state");
   const limited = only(
     users.filter(({ limit }) => limit),
     "name limit",

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
-import { execFile, spawn, spawnSync } from "node:child_process";
+import { type ChildProcess, execFile, spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
-import { existsSync } from "node:fs";
+import { existsSync, watch } from "node:fs";
 import { homedir } from "node:os";
 import { delimiter, join } from "node:path";
 import { pathToFileURL } from "node:url";
@@ -33,6 +33,63 @@ export function whyNoPython(): string | false {
   return status !== 0 && "run scripts/install-python.sh";
 }
 
+/** The process of a node. Disposing of it stops it. */
+export class RunningNode {
+  readonly url: string;
+  readonly ended: Promise<unknown>;
+  /** Everything that the node has logged. */
+  log = "";
+  readonly #child: ChildProcess;
+
+  constructor(args: readonly string[], url: string) {
+    this.url = url;
+    this.#child = spawn(process.execPath, args, { stdio: ["ignore", "pipe", "pipe"] });
+    this.ended = once(this.#child, "close");
+    for (const stream of [this.#child.stdout, this.#child.stderr]) {
+      stream?.setEncoding("utf8").on("data", (text: string) => (this.log += text));
+    }
+  }
+
+  async ready(): Promise<void> {
+    await eventually("the node is ready", limits.settleMs, async () => {
+      assert.equal(this.#child.exitCode, null, `the node has ended: ${this.log}`);
+      const answer = await fetch(`${this.url}/readyz`);
+      return answer.ok || Promise.reject(new Error(`${await answer.text()}\n${this.log}`));
+    });
+  }
+
+  /** Resolves as soon as the log matches. */
+  async says(pattern: RegExp): Promise<void> {
+    const signal = AbortSignal.timeout(limits.settleMs);
+    while (!pattern.test(this.log)) {
+      await once(this.#child.stdout ?? this.#child, "data", { signal });
+    }
+  }
+
+  async kill(signal: NodeJS.Signals = "SIGKILL"): Promise<void> {
+    this.#child.kill(signal);
+    await this.ended;
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.kill("SIGTERM");
+  }
+}
+
+/** Starts nodes three times, and kills them at later and later steps of their first start. */
+export async function killDuringStart(folder: string, start: () => readonly RunningNode[]) {
+  const changes = watch(folder, { recursive: true });
+  const steps = [
+    () => once(changes, "change").finally(() => changes.close()),
+    (node: RunningNode) => node.says(/raising the feature level|level has risen/),
+    (node: RunningNode) => node.says(/level has risen|node started/),
+  ];
+  for (const step of steps) {
+    const nodes = start();
+    await step(nodes[0]).finally(() => Promise.all(nodes.map((node) => node.kill())));
+  }
+}
+
 /** A folder with the sources and dependencies of a release, or of the current version. */
 export class Checkout {
   readonly root: string;
@@ -47,7 +104,13 @@ export class Checkout {
     use: (url: string) => Promise<Result>,
     moreFlags: readonly string[] = [],
   ): Promise<Result> {
-    const port = await freePorts(3);
+    await using node = this.start(data, await freePorts(3), moreFlags);
+    await node.ready();
+    return await use(node.url);
+  }
+
+  /** Starts a node with HTTP on `port`. The next two ports are for peers and for etcd. */
+  start(data: string, port: number, moreFlags: readonly string[] = []): RunningNode {
     const hasEtcd = existsSync(join(this.root, "docs/etcd.md"));
     const flags = [
       `--data=${data}`,
@@ -57,23 +120,10 @@ export class Checkout {
       ...(hasEtcd ? [`--etcd-listen=shop=${port + etcdPortOffset}`] : []),
       ...moreFlags,
     ];
-    const main = join(this.root, "server/main.ts");
-    const child = spawn(process.execPath, [main, "--log-level=error", ...flags], {
-      stdio: ["ignore", "inherit", "inherit"],
-    });
-    const exited = once(child, "exit");
-    const url = `http://127.0.0.1:${port}`;
-    try {
-      await eventually("the node is ready", limits.settleMs, async () => {
-        const answer = await fetch(`${url}/readyz`).catch(() => null);
-        return child.exitCode !== null || answer?.ok === true ? true : null;
-      });
-      assert.equal(child.exitCode, null, "the node has ended");
-      return await use(url);
-    } finally {
-      child.kill();
-      await exited;
-    }
+    return new RunningNode(
+      [join(this.root, "server/main.ts"), ...flags],
+      `http://127.0.0.1:${port}`,
+    );
   }
 
   /** Returns the surface of this version. `url` is the address of one of its nodes. */

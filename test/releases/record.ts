@@ -1,4 +1,3 @@
-import assert from "node:assert/strict";
 import { existsSync } from "node:fs";
 import { mkdtemp, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
@@ -6,15 +5,12 @@ import { join, resolve } from "node:path";
 import { formatted } from "../../scripts/lib/formatted.ts";
 import { freePorts } from "../support/cluster.ts";
 import { recordBackup } from "./backup.ts";
+import { writeArchive } from "./archive.ts";
 import { Checkout } from "./checkout.ts";
 import { contents, users, writerTo, type Probe } from "./contents.ts";
-import {
-  pack,
-  send,
-  type RecordedDirectory,
-  type RecordedProbe,
-  type Request,
-} from "./directory.ts";
+import { pack, type RecordedDirectory } from "./directory.ts";
+import { recordKilled } from "./killed.ts";
+import { answer } from "./probes.ts";
 import { formatSurface, type Surface } from "./surface.ts";
 
 /** Lets a release write a data directory, open it again, and answer the probes. */
@@ -56,27 +52,6 @@ async function recordDirectory(
   });
 }
 
-async function answer(
-  url: string,
-  list: readonly Probe[],
-  identity: object,
-): Promise<RecordedProbe[]> {
-  const probes = [];
-  let isAfterWrite = false;
-  for (const [status, line, payload = null, headers = {}] of list) {
-    const request: Request = [line, payload, { ...identity, ...headers }];
-    const { status: actual, body } = await send(url, request);
-    assert.equal(actual, status, `${line}: ${JSON.stringify(body)}`);
-    isAfterWrite ||= !/^GET|\/range$/.test(line) && !("idempotency-key" in headers);
-    // Only the code of an error is stable, and only the revision in a header of etcd.
-    const { code, header } = Object(body);
-    const kept = header ? { ...Object(body), header: { revision: header.revision } } : body;
-    const stable = status < 400 ? kept : { code };
-    probes.push({ request, answer: { status, body: stable }, isAfterWrite });
-  }
-  return probes;
-}
-
 const [name, root = join(import.meta.dirname, "../..")] = process.argv.slice(2);
 if (name === undefined || !/^\w[\w.-]*$/.test(name)) {
   console.error("usage: node test/releases/record.ts NAME [folder of the release]");
@@ -95,6 +70,7 @@ try {
   const surface = await checkout.run(join(folder, "data"), (url) => checkout.surface(url));
   await writeFile(`${stem}.surface.txt`, formatSurface(surface));
   await writeJson(`${stem}.directory.json`, await recordDirectory(checkout, folder, surface));
+  await writeArchive(`${name}.killed`, await recordKilled(checkout, join(folder, "killed")));
   if (existsSync(join(checkout.root, "client/python"))) {
     await writeFile(`${stem}.python.txt`, formatSurface(await checkout.pythonSurface()));
   }

@@ -1,0 +1,89 @@
+import assert from "node:assert/strict";
+import { join } from "node:path";
+import { test, type TestContext } from "node:test";
+import { flotillaWith, launchFlotilla, environmentIn } from "../support/command.ts";
+import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
+import { temporaryDirectory } from "../support/temporary.ts";
+import { root } from "../tiers.ts";
+import { readArchive, releasesWith, writeFiles } from "./archive.ts";
+import { stateOf } from "./backup.ts";
+import { Checkout } from "./checkout.ts";
+import { writerTo } from "./contents.ts";
+import { keysOf, type Unfinished } from "./unfinished.ts";
+
+const checkout = new Checkout(root);
+
+/** Unpacks a recording. `flotilla` runs a command in its folder, which must succeed. */
+async function unpacked(context: TestContext, name: string) {
+  const folder = await temporaryDirectory(context);
+  const recording = readArchive<Unfinished>(name);
+  await writeFiles(recording.files, folder);
+  const flotilla = async (url: string, ...words: string[]): Promise<void> => {
+    const ended = await flotillaWith(folder)(...words, `--endpoints=${url}`);
+    assert.equal(ended.code, 0, ended.stdout + ended.stderr);
+  };
+  return { ...recording, folder, data: join(folder, "data"), flotilla };
+}
+
+test("a restore that 0.2.0 has begun ends when it is run again", async (context) => {
+  const { data, flotilla, state } = await unpacked(context, "71e48ee9.restore");
+  await checkout.run(data, async (url) => {
+    assert.partialDeepStrictEqual(await (await fetch(`${url}/v1/kv/kept`)).json(), {
+      code: "restoring",
+    });
+    await flotilla(url, "restore", "target");
+    assert.deepEqual(await stateOf(url), state);
+  });
+});
+
+test("a job that 0.2.0 has begun moves the remaining keys to their new shards", async (context) => {
+  const { data, state } = await unpacked(context, "71e48ee9.job");
+  await checkout.run(data, async (url) => {
+    const read = writerTo(url, {});
+    const job = await eventually("the job has ended", limits.jobMs, async () => {
+      const [only] = Object(await read("GET /v1/jobs")).jobs;
+      return only.state === "running" ? null : only;
+    });
+    assert.equal(job.state, "done");
+    assert.equal((await read("GET /v1/cluster"))["shards"]?.length, 1 + 2 + 3);
+    assert.deepEqual(await stateOf(url), state);
+  });
+});
+
+test("a standby of level 4 opens with the state that it has", async (context) => {
+  const { data, flotilla, applied } = await unpacked(context, "35b31dbc.standby");
+  await checkout.run(data, async (url) => {
+    await flotilla(url, "promote", "--without-target");
+    assert.deepEqual(await stateOf(url), applied);
+  });
+});
+
+test("a standby of level 4 follows its target, and opens with the newest state", async (context) => {
+  const { folder, data, flotilla, state } = await unpacked(context, "35b31dbc.standby");
+  await checkout.run(data, async (url) => {
+    const standby = async () => Object((await writerTo(url, {})("GET /v1/cluster"))["standby"]);
+    const { applied: before } = await standby();
+    const words = ["restore", "--follow", "target", `--endpoints=${url}`];
+    const replicator = launchFlotilla(context, words, { cwd: folder, env: environmentIn(folder) });
+    await eventually("the standby has a further segment", limits.jobMs, async () =>
+      (await standby()).applied > before ? true : Promise.reject(new Error(replicator.said)),
+    );
+    await flotilla(url, "promote", "target");
+    assert.deepEqual(await stateOf(url), state);
+  });
+});
+
+test("the export of each release is imported whole", async (context) => {
+  const releases = releasesWith("export");
+  assert.ok(releases.length > 0);
+  await checkout.run(await temporaryDirectory(context), async (url) => {
+    for (const release of releases) {
+      const { flotilla, state } = await unpacked(context, `${release}.export`);
+      await flotilla(url, "import", "export");
+      assert.deepEqual(await keysOf(url), state, release);
+      await writerTo(url, {})("DELETE /v1/kv?prefix=");
+      assert.deepEqual(await keysOf(url), []);
+    }
+  });
+});
