@@ -14,6 +14,9 @@ export type FeatureLevel = number;
 /** Level of every map, node and command that does not name a level. */
 export const firstFeatureLevel: FeatureLevel = 1;
 
+/** Lowest level at which a node serves clients and accepts peers: that of the last release. */
+export const lowestServedLevel: FeatureLevel = 8;
+
 /** Highest level that this program understands. */
 export const newestFeatureLevel: FeatureLevel = 9;
 

@@ -1,5 +1,3 @@
-import { type FeatureLevel, hasFeature, newestFeatureLevel } from "./feature-level.ts";
-
 /*
  * The one rule by which restores, promotions and recoveries raise revisions. Each jump lands on the
  * time of day in microseconds. No cluster makes a revision per microsecond, so a jump passes all
@@ -7,16 +5,12 @@ import { type FeatureLevel, hasFeature, newestFeatureLevel } from "./feature-lev
  *
  * That holds only while no jump lands far ahead of the clock. So a jump adds its large gap only if
  * the clock is of no use.
- *
- * A standby of release 0.4.0 refuses native revisions with 16 digits. So below feature level 6 they
- * follow the slower clock of that release, and each jump adds its gap.
  */
 
 /** Clocks before 2020 have never been set. Those after 2099 would use up the safe integers. */
 const earliestMs = Date.UTC(2020, 0);
 const latestMs = Date.UTC(2100, 0);
 const revisionsPerMs = 1000;
-const slowRevisionsPerMs = 256;
 /** Distance by which a clock may be behind the one of an earlier jump, and still be used. */
 const skewMax = 10_000 * revisionsPerMs;
 
@@ -27,9 +21,8 @@ export const jumpMin: number = 2000 * revisionsPerMs;
 export const minRevisionMax: number = 2 ** 52 - 2 ** 48;
 
 /** Returns the revision for a time of day, or 0 if that time cannot be right. */
-export function revisionOfClock(nowMs: number, level: FeatureLevel = newestFeatureLevel): number {
-  const perMs = hasFeature(level, "clock_jumps") ? revisionsPerMs : slowRevisionsPerMs;
-  return nowMs >= earliestMs && nowMs < latestMs ? perMs * Math.floor(nowMs) : 0;
+export function revisionOfClock(nowMs: number): number {
+  return nowMs >= earliestMs && nowMs < latestMs ? revisionsPerMs * Math.floor(nowMs) : 0;
 }
 
 /** Returns whether only a jump to the clock can have led to a revision. */

@@ -8,7 +8,7 @@ import { openCertificates, watchCertificates } from "./base/config/certificates.
 import type { Config } from "./base/config/config.ts";
 import { systemTimers as timers } from "./base/runtime/timers.ts";
 import { httpServerOf, loadEtcdServer } from "./client-ports.ts";
-import { readCredentials } from "./node/membership/identify.ts";
+import { checkReleasesOfPeers, readCredentials } from "./node/membership/identify.ts";
 import { enteringActivity, memberActivity } from "./node/process/activity.ts";
 import { findRunning } from "./node/process/check-notices.ts";
 import { clock } from "./node/process/clock.ts";
@@ -23,8 +23,8 @@ import { openingText } from "./telemetry/health.ts";
 /** The operations on a node that work during its start, too. */
 export interface NodeControls {
   readonly activity: () => Activity;
-  /** Returns the feature level of the cluster, or null while the node takes no part in one. */
-  readonly featureLevel: () => number | null;
+  /** Returns whether the node takes part in a cluster. */
+  readonly hasEntered: () => boolean;
   /** Returns whether the cluster map records this node as a reader. */
   readonly isReader: () => boolean;
   /** Reads the certificates at once. The log reports the result. */
@@ -95,6 +95,7 @@ export class NodeProcess {
     const startedMs = clock();
     const certificates = await openCertificates(config, log);
     const credentials = await readCredentials(config, certificates.forNodes);
+    await checkReleasesOfPeers(config, credentials);
     const startup = new StartupReporter({
       config,
       certificate: certificates.forClients,
@@ -106,13 +107,12 @@ export class NodeProcess {
     const entry = () => {
       const map = node !== null && node.#hasEntered ? node.#wired.cluster.meta.map : null;
       // The first maps of a new node may be from before its admission.
-      const record = map?.nodes.find(({ id }) => id === config.nodeId);
-      return map && record && { map, role: record.role };
+      return map?.nodes.find(({ id }) => id === config.nodeId);
     };
     onControls({
       activity: () =>
         node === null ? { type: "working", text: openingText(startup.progress) } : node.#activity(),
-      featureLevel: () => entry()?.map.featureLevel ?? null,
+      hasEntered: () => entry() !== undefined,
       isReader: () => entry()?.role === "reader",
       reloadCertificates: () => folders.forEach((folder) => void folder?.reload()),
     });

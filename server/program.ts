@@ -151,7 +151,7 @@ class Program {
     };
     supervision?.keepReporting(() => ({
       activity: activity(),
-      featureLevel: this.#node.featureLevel(),
+      hasEntered: this.#node.hasEntered(),
       isReader: this.#node.isReader(),
     }));
     this.#manager = new ServiceManager({
@@ -382,7 +382,7 @@ function rejoins({ rejoinWhenRemoved, join }: Config): boolean {
 function without(activity: Activity): NodeControls {
   return {
     activity: () => activity,
-    featureLevel: () => null,
+    hasEntered: () => false,
     isReader: () => false,
     reloadCertificates: () => {},
   };

@@ -14,7 +14,7 @@ export const arrows: Readonly<Record<string, readonly string[]>> = {
   "cluster/text-file.ts": [],
   "cluster/in-flight.ts": [],
   "cluster/feature-level.ts": [],
-  "cluster/jumps.ts": ["cluster/feature-level.ts"],
+  "cluster/jumps.ts": [],
   "cluster/diagnosis/": [],
   "cluster/daemon/": ["cluster/errors.ts"],
   "cluster/documents/": [],

@@ -160,7 +160,7 @@ const workSchema = Type.Object({
 });
 
 const loadSchema = Type.Object({
-  flotilla_version: Type.Optional(Type.String("Absent if the node runs 0.3.0 or earlier.")),
+  flotilla_version: Type.Optional(Type.String("The release that the node runs.")),
   uptime_ms: Type.Number(),
   event_loop_busy_ms: Type.Number(
     "Busy time of the event loop. If it grows as fast as uptime_ms, the node is saturated.",
@@ -214,10 +214,7 @@ export const loadHistorySchema = Type.Object({
   nodes: Type.Array(
     Type.Object({
       node_id: Type.String(),
-      intervals: Type.Nullable(
-        Type.Array(intervalSchema),
-        "Null if the node does not answer, or lacks feature level 5.",
-      ),
+      intervals: Type.Nullable(Type.Array(intervalSchema), "Null if the node does not answer."),
     }),
   ),
 });

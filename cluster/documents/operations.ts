@@ -75,7 +75,7 @@ export const healthSchema = Type.Object({
   ),
   unreported: Type.Array(
     Type.String(),
-    "Running nodes that have sent no report, such as those of earlier releases. Faults that only they know are missing.",
+    "Running nodes that have sent no report, such as very busy ones. Faults that only they know are missing.",
   ),
 });
 

@@ -84,7 +84,7 @@ const rate = (what: string) =>
 /** The rates of a user's limit. */
 export const limitProperties = { operations: rate("Operations"), bytes: rate("Bytes") };
 
-/** A user with its tokens. Release 0.4.0 sends neither `logins` nor `limit`. */
+/** A user with its tokens. */
 export const userSchema = Type.Object(
   {
     name: Type.String(),

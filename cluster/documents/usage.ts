@@ -23,6 +23,6 @@ export const usageSchema = Type.Object({
   ),
   unreported: Type.Array(
     Type.String(),
-    "Nodes that are missing from the sums: they have not answered, or run an earlier release.",
+    "Nodes that are missing from the sums, because they have not answered.",
   ),
 });

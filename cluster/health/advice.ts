@@ -1,7 +1,6 @@
-import { featureLevels } from "../feature-level.ts";
 import { firstProcessOf, Machines } from "../sharding/machines.ts";
 import { NodeId } from "../types.ts";
-import { isDrained, type NamespaceUsage, type ReportedNode, supports } from "./evidence.ts";
+import { isDrained, type NamespaceUsage, type ReportedNode } from "./evidence.ts";
 import { sizeText } from "./format.ts";
 import type { Situation } from "./situation.ts";
 
@@ -20,18 +19,8 @@ export const quotaShareMax = 0.8;
 /** The advice for freeing space in a namespace. Deleted values count until they are compacted. */
 const shrinkAdvice = "delete keys with `etcdctl del` and then run `etcdctl compact REVISION`";
 
-/** Returns the command that saves all keys at the feature level of the cluster. */
-export function backupCommand({ state }: Situation): string {
-  return supports(state, "backups") ? "`flotilla backup TARGET`" : "`flotilla export > FILE`";
-}
-
-/** Returns the advice to run a recovery, as the end of a sentence. */
-export function recoveryAdvice({ state }: Situation): string {
-  const old = state.nodes
-    .filter(({ isUp, featureLevel }) => isUp && (featureLevel ?? Infinity) < featureLevels.recovery)
-    .map(({ id }) => id);
-  return `${old.length > 0 ? `upgrade ${old.join(", ")} and ` : ""}run \`flotilla recover plan\``;
-}
+/** The command that saves all keys. */
+export const backupCommand = "`flotilla backup TARGET`";
 
 /** Describes a node that does not know its cluster yet. */
 export function describeStartingNode({
@@ -127,7 +116,7 @@ export function describeUnreachableNode(node: ReportedNode, situation: Situation
   if (gone.length + waiting.length > 0) {
     return [detail, `${start} Then run ${waitCommand}.`];
   }
-  return supports(state, "jobs") && !lacksNodes(situation)
+  return !lacksNodes(situation)
     ? [detail, `${start} ${empty} If it is gone for good, run ${remove}.`]
     : [detail, `${start} ${empty} Then run ${waitCommand}.`];
 }
@@ -186,7 +175,7 @@ export function addNodesAdvice(situation: Situation): string {
   }
   const usable = usableNodes(situation);
   const missing = (situation.state.replicationFactor ?? 3) - usable;
-  const mayLower = usable >= 3 && supports(situation.state, "shard_jobs");
+  const mayLower = usable >= 3;
   return `Add ${missing === 1 ? "a node" : `${missing} nodes`} with ${joinCommand}${mayLower ? `, or run \`flotilla replicas set ${usable}\`` : ""}.`;
 }
 

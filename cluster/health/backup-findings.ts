@@ -1,5 +1,4 @@
 import { backupCommand } from "./advice.ts";
-import { supports } from "./evidence.ts";
 import { timeText } from "./format.ts";
 import { type FindingRule, when } from "./rule.ts";
 
@@ -19,9 +18,6 @@ export const backupRules = {
     alert: "FlotillaBackupMissing",
     find: (situation) => {
       const { state, backups } = situation;
-      if (!supports(state, "backups")) {
-        return [["No backup yet.", `Until the upgrade ends, run ${backupCommand(situation)}.`]];
-      }
       const { schedule = null, lastBackup = null, lastVerified = null } = backups ?? {};
       const last = schedule === null ? lastBackup : lastVerified;
       const name = schedule === null || lastBackup === null ? "backup" : "verified backup";
@@ -32,8 +28,8 @@ export const backupRules = {
         [
           `${last ? `The last ${name} is ${timeText(last.ageMs)} old` : `No ${name} yet`}${schedule?.waiting ? `, and scheduled backups wait: ${schedule.waiting}` : ""}.`,
           schedule === null
-            ? `Run ${backupCommand(situation)}, or give the nodes --backup-target.`
-            : `${promise}To have a backup now, run ${backupCommand(situation)}.`,
+            ? `Run ${backupCommand}, or give the nodes --backup-target.`
+            : `${promise}To have a backup now, run ${backupCommand}.`,
         ],
       );
     },
@@ -52,7 +48,7 @@ export const backupRules = {
       const isOpen = last && (failuresInRow > 0 || last.ageMs < (lastBackup?.ageMs ?? 0));
       return when(Boolean(schedule && isOpen), [
         `The schedule of backups failed on ${last?.nodeId}: ${last?.reason}.`,
-        `Repair --backup-target. Until then, run ${backupCommand(situation)}.`,
+        `Repair --backup-target. Until then, run ${backupCommand}.`,
       ]);
     },
   },

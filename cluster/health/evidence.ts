@@ -18,7 +18,7 @@ export interface ReportedNode {
   readonly role?: string;
   /** Whether the node answers, but has no connection to the other nodes. It is not up then. */
   readonly isCutOff?: boolean;
-  /** Present if a recovery has banned its data directory. Earlier releases do not tell it. */
+  /** Present if a recovery has banned its data directory. */
   readonly isBanned?: true;
   /** Present while it waits with an old copy of its data directory. */
   readonly isOldCopy?: true;
@@ -53,11 +53,10 @@ export interface ReportedLoad {
   readonly sizeBytes: number | null;
   /** Present if the disk is nearly full. */
   readonly isDiskLow?: true;
-  /** The free space at which a nearly full disk takes writes again. Earlier releases omit it. */
+  /** The free space at which a nearly full disk takes writes again. */
   readonly neededBytes?: number;
   readonly reads: number;
   readonly writes: number;
-  /** Releases up to 0.7.0 count these among the reads and writes. */
   readonly failed?: number;
 }
 
@@ -85,7 +84,7 @@ export interface ShardState {
   readonly applied: number;
   /** Number of entries that each follower lacks, by node id. */
   readonly lag: ReadonlyMap<string, number>;
-  /** The size of these entries, or null if it is not known. Earlier releases omit it. */
+  /** The size of these entries, or null if it is not known. */
   readonly lagBytes?: Readonly<Record<string, number | null>>;
 }
 
@@ -94,7 +93,7 @@ export interface ClusterState {
   readonly clusterId: string;
   readonly epoch: string;
   readonly featureLevel?: number;
-  /** Voters that each shard should have. Release 0.1.0 omits it. */
+  /** Voters that each shard should have. */
   readonly replicationFactor?: number;
   /** Zones in which leaders should be, the most preferred first. Absent instead of empty. */
   readonly leaderZones?: readonly string[];
@@ -125,27 +124,27 @@ export interface NodeFacts {
   readonly damagedFiles: number;
   /** How often it has found replicas with different contents since its start. */
   readonly digestMismatches: number;
-  /** Its replicas whose rows do not match their digests. Earlier releases omit it. */
+  /** Its replicas whose rows do not match their digests. */
   readonly wrongReplicas?: readonly { readonly shard: number; readonly difference: string }[];
-  /** Its replicas that have halted. Earlier releases omit it. */
+  /** Its replicas that have halted. */
   readonly haltedReplicas?: readonly HaltedReplica[];
-  /** The shards whose periodic work throws on it. Earlier releases omit it. */
+  /** The shards whose periodic work throws on it. */
   readonly dueFailures?: readonly FailingShard[];
-  /** Lines that its audit log has lost since its start. Release 0.3.0 does not count them. */
+  /** Lines that its audit log has lost since its start. */
   readonly lostAuditLines?: number;
-  /** Duration of a sync while its disk is slow, and otherwise 0. Earlier releases omit it. */
+  /** Duration of a sync while its disk is slow, and otherwise 0. */
   readonly slowSyncMs?: number;
-  /** Users that it has limited during the last minute. Earlier releases omit it. */
+  /** Users that it has limited during the last minute. */
   readonly limitedUsers?: readonly string[];
   /** Shards of which it should have a replica, and has no complete one. */
   readonly incompleteShards: readonly number[];
-  /** Ids of the processes of its `--processes` that have yet to join. Earlier releases omit it. */
+  /** Ids of the processes of its `--processes` that have yet to join. */
   readonly newProcesses?: readonly string[];
   /** The nodes that run on the other side of a split. */
   readonly splitFrom: readonly string[];
-  /** The issuers whose JWTs it accepts. Earlier releases omit it. */
+  /** The issuers whose JWTs it accepts. */
   readonly issuers?: readonly IssuerFacts[];
-  /** Whether it refuses clients because of `--revocation-delay-max`. Earlier releases omit it. */
+  /** Whether it refuses clients because of `--revocation-delay-max`. */
   readonly isAccessLapsed?: boolean;
 }
 

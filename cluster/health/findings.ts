@@ -9,7 +9,6 @@ import {
   freeSpaceAdvice,
   quotaShareMax,
   describeQuota,
-  recoveryAdvice,
   missingReplicasAdvice,
   backupCommand,
   describeMissingSpace,
@@ -19,13 +18,7 @@ import {
   type FindingText,
 } from "./advice.ts";
 import { backupRules } from "./backup-findings.ts";
-import {
-  copiesOf,
-  type NamespaceUsage,
-  type NodeFacts,
-  type ShardState,
-  supports,
-} from "./evidence.ts";
+import { copiesOf, type NamespaceUsage, type NodeFacts, type ShardState } from "./evidence.ts";
 import { contentOf, shardNames, sizeText, timeText } from "./format.ts";
 import { haltRules } from "./halt-findings.ts";
 import { oldCopyAdvice, startedFromCopies } from "./old-copies.ts";
@@ -83,7 +76,7 @@ export const rules = {
     find: (situation) =>
       unlessEmpty(situation.gone, (shards) => [
         `${contentOf(shards)} cannot be used: the data of a majority is gone from ${emptyIn(shards).join(", ")}, so waiting does not help.`,
-        `If a node was started with the wrong directory or without its mount, start it with its own directory. If the cluster refuses that one, keep it. Then, or if the data is lost, ${recoveryAdvice(situation)}.`,
+        `If a node was started with the wrong directory or without its mount, start it with its own directory. If the cluster refuses that one, keep it. Then, or if the data is lost, run \`flotilla recover plan\`.`,
       ]),
   },
   majority_lost: {
@@ -103,7 +96,7 @@ export const rules = {
         const away = situation.away.filter(({ id }) => shards.some((s) => s.voters.includes(id)));
         return [
           `${contentOf(shards)} cannot be used until a majority of their nodes is back${empty.length > 0 ? ` (running without data: ${empty.join(", ")})` : ""}.`,
-          `${restartAdvice(away, situation)} Only if their data is lost for good, ${recoveryAdvice(situation)}.`,
+          `${restartAdvice(away, situation)} Only if their data is lost for good, run \`flotilla recover plan\`.`,
         ];
       }),
   },
@@ -157,7 +150,7 @@ export const rules = {
     find: ({ state, facts }) => {
       const wanted = new Set([...facts.values()].flatMap(({ newProcesses = [] }) => newProcesses));
       const missing = [...wanted].filter((id) => !state.nodes.some((node) => node.id === id));
-      return unlessEmpty(supports(state, "machines") ? missing.sort() : [], (ids) => [
+      return unlessEmpty(missing.sort(), (ids) => [
         `New processes have not joined the cluster: ${ids.join(", ")}.`,
         `Run ${waitCommand}. If this lasts, the log of their machine says why, such as a port in use.`,
       ]);
@@ -284,13 +277,10 @@ export const rules = {
     level: "notice",
     meaning: "A node, such as a new reader, waits for copies of shards",
     alert: "FlotillaReplicaQuarantined",
-    find: forEachNode(({ incompleteShards }, id, { working, state }) => {
+    find: forEachNode(({ incompleteShards }, id, { working }) => {
       const incomplete = new Set(incompleteShards);
-      // Release 0.1.0 does not tell its factor, so only a learner shows that a voter is missing.
-      const awaitsVote = (shard: ShardState): boolean =>
-        state.replicationFactor === undefined && shard.id !== 0 && shard.learners.includes(id);
       return unlessEmpty(
-        working.filter((shard) => incomplete.has(shard.id) || awaitsVote(shard)),
+        working.filter((shard) => incomplete.has(shard.id)),
         (shards) => [`${id} waits for copies of ${shardNames(shards)}.`, `Run ${waitCommand}.`],
       );
     }),
@@ -334,7 +324,7 @@ export const rules = {
     find: (situation) => {
       const { working, wanted, voting, state } = situation;
       const fragile = working.filter((shard) => wanted(shard) < 3);
-      const isLow = (state.replicationFactor ?? 3) < 3 && supports(state, "shard_jobs");
+      const isLow = (state.replicationFactor ?? 3) < 3;
       const remedies = [
         ...(voting.length < 3 ? [`grow to three nodes with ${joinCommand}`] : []),
         ...(isLow ? ["run `flotilla replicas set 3`"] : []),
@@ -343,7 +333,7 @@ export const rules = {
         shards.every((shard) => wanted(shard) === 1)
           ? `No redundancy: only one copy of ${shardNames(shards)} exists.`
           : `No redundancy: the failure of one node stops ${shardNames(shards)}.`,
-        `Keep all data directories, and ${remedies.join(", then ") || `run ${backupCommand(situation)}`}.`,
+        `Keep all data directories, and ${remedies.join(", then ") || `run ${backupCommand}`}.`,
       ]);
     },
   },
@@ -475,10 +465,10 @@ export const rules = {
     level: "risk",
     meaning: "A node has found replicas with different contents since its start",
     alert: "FlotillaDigestMismatch",
-    find: forEachNode(({ digestMismatches }, id, situation) =>
+    find: forEachNode(({ digestMismatches }, id) =>
       when(digestMismatches > 0, [
         `${id} has found replicas with different contents since its start.`,
-        `Run ${backupCommand(situation)}, keep the logs, and report a bug. A restart of ${id} ends this finding.`,
+        `Run ${backupCommand}, keep the logs, and report a bug. A restart of ${id} ends this finding.`,
       ]),
     ),
   },

@@ -97,15 +97,9 @@ function wantedBy(
 
 /** Returns the two sides of a cluster that a recovery has split, or null. */
 export function sidesOf({ state, facts }: HealthEvidence): readonly (readonly string[])[] | null {
-  const { nodes, views = [], epoch } = state;
-  // Earlier releases do not report a split. But a banned node that answers has refused its ban.
-  const banned = views.filter(
-    (view) =>
-      Number(epoch) - Number(view.epoch) > recoveryJump / 2 &&
-      nodes.some(({ id, state }) => id === view.nodeId && state === "dead"),
-  );
+  const { nodes } = state;
   const [reported] = [...facts.values()].filter(({ splitFrom }) => splitFrom.length > 0);
-  const other = reported?.splitFrom ?? banned.map(({ nodeId }) => nodeId);
+  const other = reported?.splitFrom ?? [];
   const own = nodes.filter(({ id, isUp, isCutOff }) => (isUp || isCutOff) && !other.includes(id));
   return other.length === 0 ? null : [own.map(({ id }) => id).sort(), other.toSorted()].sort();
 }

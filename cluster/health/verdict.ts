@@ -29,7 +29,7 @@ export interface Verdict {
 /** The health of the cluster, as one node has judged it. */
 export interface ClusterHealth extends Verdict {
   readonly nodeId: string;
-  /** Nodes that run, but have sent no report: those of earlier releases, and very busy ones. */
+  /** Nodes that run, but have sent no report, because they are very busy. */
   readonly unreported: readonly string[];
 }
 

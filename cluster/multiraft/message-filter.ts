@@ -44,9 +44,6 @@ export function mustDrop(
   if (message.type === "AppendEntries" && hasApplyBacklog(raft, message)) {
     return true;
   }
-  if (message.type === "AppendEntries" && message.entries.length > 0 && replica.isFull) {
-    return true;
-  }
   // Drop entries while the disk is full. But accept them if too few voters for a majority have
   // enough disk space, because the leader then sends only entries that free space.
   return (

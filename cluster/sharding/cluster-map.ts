@@ -40,7 +40,7 @@ export interface ClusterMap {
   readonly archivers?: readonly ArchiverRecord[];
   /**
    * Only in the map that the founders agree on: the cluster begins closed, with the mark of the
-   * restore `awaitedBackupId`. Needs the feature `awaited_restores`.
+   * restore `awaitedBackupId`.
    */
   readonly awaitsRestore?: true;
 }

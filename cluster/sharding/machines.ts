@@ -1,4 +1,3 @@
-import { type FeatureLevel, hasFeature } from "../feature-level.ts";
 import type { NodeId } from "../types.ts";
 import type { NodeRecord } from "./cluster-map.ts";
 import { isReader } from "./readers.ts";
@@ -23,17 +22,13 @@ export function firstProcessOf(
   return first !== undefined && machine !== undefined && isBeside ? first : null;
 }
 
-/**
- * Returns the record of a node on `machine`, as a map of this feature level stores it. The record
- * omits the default, and omits every machine while older releases may read the map.
- */
+/** Returns the record of a node on `machine`. It omits the default, which is the node's id. */
 export function onMachine<T extends Pick<NodeRecord, "id" | "machine">>(
   node: T,
   machine: string | undefined,
-  level: FeatureLevel,
 ): Omit<T, "machine"> & Pick<NodeRecord, "machine"> {
   const { machine: _, ...rest } = node;
-  const isStored = machine !== undefined && machine !== node.id && hasFeature(level, "machines");
+  const isStored = machine !== undefined && machine !== node.id;
   return isStored ? { ...rest, machine } : rest;
 }
 

@@ -13,7 +13,7 @@ export interface NamespaceRecord extends NamespaceSettings {
   readonly name: string;
   /** Whether the shard has had all its voters. Until then it takes no request. */
   readonly isOpen: boolean;
-  /** Whether a restore or an import has begun to fill it. Needs the feature `noted_loads`. */
+  /** Whether a restore or an import has begun to fill it. */
   readonly hasLoad?: true | undefined;
 }
 

@@ -1,4 +1,3 @@
-import { hasFeature } from "../feature-level.ts";
 import type { ClusterMap } from "./cluster-map.ts";
 import { mapLimits } from "./map-check.ts";
 import { votingNodes } from "./readers.ts";
@@ -37,11 +36,7 @@ export function recommendShards(
   const forNodes = count < nodes ? shardsPerNode * nodes : 0;
   const addMax = mapLimits.dataShards - map.shards.filter(isDataShard).length;
   const add = Math.min(addMax, Math.max(forSize, forNodes) - count);
-  if (
-    add <= 0 ||
-    !hasFeature(map.featureLevel, "shard_jobs") ||
-    reconfigurations.some((it) => isActive(it) && isRingChange(it))
-  ) {
+  if (add <= 0 || reconfigurations.some((it) => isActive(it) && isRingChange(it))) {
     return null;
   }
   const detail =

@@ -40,7 +40,7 @@ export function startOf({ instanceId, rewinds = 0, incarnation }: Hello): Proces
 /** Returns why to refuse a process if a later start of its instance has connected, or null. */
 export function outdated(theirs: Hello, latest: ProcessStart | undefined): string | null {
   const { rewinds, incarnation } = startOf(theirs);
-  // Fewer rewinds prove nothing, because releases up to 0.4.0 do not send them.
+  // A directory that has rejoined after a rollback may count from a lower incarnation.
   return latest !== undefined && rewinds <= latest.rewinds && incarnation < latest.incarnation
     ? `incarnation ${incarnation} of ${theirs.nodeId} is outdated: incarnation ${latest.incarnation} has already connected`
     : null;

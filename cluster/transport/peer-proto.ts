@@ -168,7 +168,7 @@ function toHello(identity: WireIdentity | null): Hello {
     incarnation: toNumber(wire.incarnation),
     peerAddress: toText(wire.peerAddress),
     httpAddress: toText(wire.httpAddress),
-    // The first release does not send its feature level.
+    // A peer that names no level has the first one.
     featureLevel: Math.max(firstFeatureLevel, wire.featureLevel),
     zone: toText(wire.zone),
     ...(wire.machine === "" ? {} : { machine: toText(wire.machine) }),

@@ -17,9 +17,6 @@ export class TransportError extends Error {
   override readonly name = "TransportError";
 }
 
-/** Up to 0.4.0, only these words tell that a receiver is busy. Such senders still look for them. */
-const earlierBusyTexts = /are being received already|already receives a snapshot/;
-
 interface SendSnapshotOptions extends DialOptions {
   readonly header: SnapshotHeader;
   readonly chunks: AsyncIterable<Uint8Array>;
@@ -47,7 +44,7 @@ export async function sendSnapshot(options: SendSnapshotOptions): Promise<number
       if (error === null) {
         answered.resolve(result?.bytes ?? 0);
       } else {
-        const isBusy = error.code === status.ALREADY_EXISTS || earlierBusyTexts.test(error.details);
+        const isBusy = error.code === status.ALREADY_EXISTS;
         const message = `snapshot to ${target}: ${reasonOf(error.details)}`;
         answered.reject(new (isBusy ? ReceiverBusy : TransportError)(message, { cause: error }));
       }

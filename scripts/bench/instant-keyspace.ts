@@ -1,4 +1,3 @@
-import { newestFeatureLevel } from "../../cluster/feature-level.ts";
 import { ShardId } from "../../cluster/types.ts";
 import type { AccessControl } from "../../server/base/access/access-control.ts";
 import { AuditLog } from "../../server/base/access/audit-log.ts";
@@ -25,7 +24,6 @@ export function instantKeyspace(access: AccessControl, answers: Pick<Router, "ex
       pauseForMove: unused,
       ...answers,
       hasTable: true,
-      featureLevel: newestFeatureLevel,
       shardOf: () => ShardId(1),
       shardsOf: unused,
       localPosition: unused,

@@ -73,7 +73,7 @@ export function buildNode(options: ClusterNodeOptions): ClusterNode {
     replicas: namespaceReplicas,
     checker: data.keyspace.checks.checker,
     rightsMonitor: data.keyspace.rightsMonitor,
-    map: () => meta.newestMap,
+    map: () => (router.hasTable ? meta.newestMap : null),
     catchUp: () => core.access.catchUp(),
     featureLevel: () => router.featureLevel,
     isReplaced: () => meta.owedGate() !== null,
@@ -87,7 +87,6 @@ export function buildNode(options: ClusterNodeOptions): ClusterNode {
   const rowScrub = new RowScrub({
     ...options,
     replicas: () => core.replicas.multiRaft.replicas(),
-    router,
     onAccepted: (shard) => core.replicas.multiRaft.wake(shard),
     onWrong: (shard) => options.events.onWrongRows?.(shard),
   });
@@ -172,16 +171,11 @@ function tick(node: Parts, options: ClusterNodeOptions, elapsedTicks: number): v
   node.multiRaft.tick(elapsedTicks);
   node.majorities.tick();
   node.member.tick();
-  node.reconfigurations.tick();
   node.keyQueues.tick();
-  node.finisher.tick();
-  node.collector.tick();
-  node.queueCensus.tick();
   node.access.tick();
-  node.restorer.tick();
-  node.namespaces.tick();
-  node.backups.holder.tick();
-  node.archiver.tick();
+  if (!node.router.awaitsLevel) {
+    tickFeatures(node);
+  }
   node.healing.check();
   node.rowScrub.tick();
   home.payloads.tick(clock(), (space?.() ?? "ok") !== "ok");
@@ -191,6 +185,18 @@ function tick(node: Parts, options: ClusterNodeOptions, elapsedTicks: number): v
     const pausedMs = elapsedTicks * config.tickMs;
     log[level]({ pausedMs }, "this process was paused or its event loop was blocked");
   }
+}
+
+/** Runs the work in the background that sends commands. */
+function tickFeatures(node: Parts): void {
+  node.reconfigurations.tick();
+  node.finisher.tick();
+  node.collector.tick();
+  node.queueCensus.tick();
+  node.restorer.tick();
+  node.namespaces.tick();
+  node.backups.holder.tick();
+  node.archiver.tick();
 }
 
 async function handOver({ env, member, multiRaft }: Parts, deadlineMs: number): Promise<void> {

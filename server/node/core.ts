@@ -1,5 +1,4 @@
 import { EventEmitter } from "node:events";
-import type { FeatureLevel } from "../../cluster/feature-level.ts";
 import type { MultiRaft } from "../../cluster/multiraft/multi-raft.ts";
 import { deletedIn } from "../../cluster/sharding/shard-changes.ts";
 import type { NodeId, ShardId } from "../../cluster/types.ts";
@@ -85,10 +84,7 @@ export function buildCore(options: ClusterNodeOptions): WholeCore {
     hub,
     namespaces: namespaceReplicas,
     events: raftEventsOf(options, listeners),
-    onMap: (map) => {
-      options.home.payloads.follow(map.featureLevel);
-      reconciler.follow(map);
-    },
+    onMap: (map) => reconciler.follow(map),
     onReconfigurations: () => signals.emit("reconfigurations"),
     onRestore: (mark, before) => signals.emit("restore", mark, before),
     onUnlocked: (shard, locks) => local.keyQueues.wake(shard, locks),
@@ -121,14 +117,25 @@ export function buildCore(options: ClusterNodeOptions): WholeCore {
   const addresses = addressBookOf(options, multiRaft);
   const reconciler: MapReconciler = new MapReconciler({ ...env, ...base, router, addresses });
   const meta: MetaShard = new MetaShard({ ...env, ...base, replicas, reconciler, router });
-  const levelOf = (id: NodeId): FeatureLevel | null =>
-    id === env.nodeId ? config.featureLevel : (transport.status().get(id)?.featureLevel ?? null);
+  const isConnected = (id: NodeId): boolean =>
+    id === env.nodeId || transport.status().get(id)?.isConnected === true;
   const usage = new Usage({ ...env, access });
-  const loads = loadsOf(options, { env, replicas, meta, peers, levelOf, usage });
+  const loads = loadsOf(options, { env, replicas, meta, peers, isConnected, usage });
   const recentLoads: RecentLoads = new RecentLoads(env.nodeId, loads, clock);
   const leaderOf = (shard: ShardId): NodeId | null => sureLeader(env, multiRaft, leaders, shard);
   const budget = new Budget(config);
-  const offered = { env, replicas, meta, router, peers, loads, access, budget, leaderOf, levelOf };
+  const offered = {
+    env,
+    replicas,
+    meta,
+    router,
+    peers,
+    loads,
+    access,
+    budget,
+    leaderOf,
+    isConnected,
+  };
   const own = { usage, hub, bulk, namespaceReplicas, addresses, reconciler, ticker };
   return { ...base, ...offered, ...own };
 }
@@ -262,9 +269,9 @@ function loadsOf(
     replicas,
     meta,
     peers,
-    levelOf,
+    isConnected,
     usage,
-  }: Pick<NodeCore, "env" | "replicas" | "meta" | "peers" | "levelOf" | "usage">,
+  }: Pick<NodeCore, "env" | "replicas" | "meta" | "peers" | "isConnected" | "usage">,
 ): NodeLoads {
   const sizes = new KeyCounter({
     ...env,
@@ -288,7 +295,7 @@ function loadsOf(
       };
     },
     members: () => meta.newestMap?.nodes.map(({ id }) => id) ?? [env.nodeId],
-    featureLevelOf: levelOf,
+    isConnected,
   });
 }
 

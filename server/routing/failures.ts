@@ -109,11 +109,9 @@ export function tooManyTransactions(shard: ShardId): ServiceError {
 
 /** Returns the error for a command that was refused because its deadline would need memory. */
 function tooManyDeadlines(shard: ShardId, bytesMax: number): ServiceError {
-  // A leader of release 0.7.0 or earlier does not send its limit.
-  const limit = bytesMax > 0 ? `: ${limitText("deadlines", bytesMax)}` : "";
   return new ServiceError(
     "overloaded",
-    `the leader of shard ${shard} has no memory for more keys and locks that expire${limit}; nothing was done: wait until some expire, delete some, or raise --memory-budget`,
+    `the leader of shard ${shard} has no memory for more keys and locks that expire: ${limitText("deadlines", bytesMax)}; nothing was done: wait until some expire, delete some, or raise --memory-budget`,
     { shard, retryAfterMs },
   );
 }

@@ -56,8 +56,6 @@ const reservedMs = 1000;
 const searchesMax = 4;
 /** Maximum number of keys that one search returns. */
 const keysPerSearch = 2 * takenKeysMax;
-/** Most keys that one take asks of a leader that chooses them one by one, whatever their size. */
-const singleChoicesMax = 16;
 const keyList = list(bytesField);
 
 /**
@@ -242,8 +240,7 @@ function sharesOf(
 
 /**
  * Encodes a choice as 1 and its key, as 2 and the keys for a `count` above 1, or as 0 and the
- * digits of the last move, if there was one. A space follows them if the queue is settled. Earlier
- * releases ignore it, and never send it.
+ * digits of the last move, if there was one. A space follows them if the queue is settled.
  */
 function encodeChoice({ keys, lastMove, isUnsettled }: FreeKeyChoice, count: number): Uint8Array {
   if (count > 1 && keys.length > 0) {
@@ -261,24 +258,4 @@ export function decodeChoice(bytes: Uint8Array): FreeKeyChoice {
   }
   const keys = bytes[0] === 1 ? [rest] : decodeWith(keyList.read, rest);
   return { keys, lastMove: 0, isUnsettled: false };
-}
-
-/**
- * Completes the choice of a leader of an earlier release, which ignores `count`. `ask` gets one
- * more choice from it.
- */
-export async function withFurtherKeys(
-  first: Uint8Array,
-  count: number,
-  ask: () => Promise<readonly Uint8Array[]>,
-): Promise<readonly Uint8Array[]> {
-  const { keys } = decodeChoice(first);
-  if (first[0] !== 1 || count === 1) {
-    return keys;
-  }
-  const further = await Promise.allSettled(
-    Array.from({ length: Math.min(count, singleChoicesMax) - 1 }, ask),
-  );
-  const found = further.flatMap((each) => (each.status === "fulfilled" ? each.value : []));
-  return [...keys, ...found].sort((a, b) => Buffer.compare(a, b));
 }

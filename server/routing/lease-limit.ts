@@ -32,7 +32,7 @@ export class LeaseLimit {
     return this.#missingTicks;
   }
 
-  /** Records the `loyaltyMs` of a node that has connected. 0 if the node did not send it. */
+  /** Records the `loyaltyMs` of a node that has connected. */
   connected(peer: NodeId, peerMs: number): void {
     this.#others.set(peer, peerMs === 0 ? this.#ownMs : peerMs);
     const missingMs = this.#ownMs - Math.min(this.#ownMs, ...this.#others.values());

@@ -1,4 +1,3 @@
-import { firstFeatureLevel, hasFeature } from "../../cluster/feature-level.ts";
 import { hasOnlyWrongRows, hasWrongRows } from "../../cluster/multiraft/digests/wrong-rows.ts";
 import type { MultiRaft } from "../../cluster/multiraft/multi-raft.ts";
 import type { Replica } from "../../cluster/multiraft/replica/replica.ts";
@@ -320,11 +319,6 @@ export class LocalReads {
       case "linearizable":
         return false;
       case "lease": {
-        // Followers of earlier releases do not wait for the end of a lease.
-        const level = this.#options.machine(replica.shard)?.featureLevel ?? firstFeatureLevel;
-        if (!hasFeature(level, "announced_leases")) {
-          return false;
-        }
         const index = replica.raft.leaseRead(this.#options.overdueTicks());
         return index !== null && replica.machine.appliedIndex >= index;
       }

@@ -18,7 +18,7 @@ const roundsMax = 4;
 const gapsForm = formOf(list(uint));
 /**
  * A roll call asks a peer which of this node's polls it holds. It is sent as a poll of the meta
- * shard, which has no keys to watch. Release 0.4.0 refuses it, which still shows that it arrived.
+ * shard, which has no keys to watch.
  */
 const rollCall = {
   ...({ kind: "watch", shard: metaShard, epoch: 0 } as const),

@@ -1,14 +1,8 @@
-import { hasFeature } from "../../cluster/feature-level.ts";
 import type { MultiRaft } from "../../cluster/multiraft/multi-raft.ts";
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
 import type { Reconfiguration } from "../../cluster/sharding/reconfiguration.ts";
 import { metaShard } from "../../cluster/types.ts";
-import {
-  type AccessCommand,
-  type AccessOutcome,
-  type AccessState,
-  featureOfChange,
-} from "../../storage/access/access.ts";
+import type { AccessCommand, AccessOutcome, AccessState } from "../../storage/access/access.ts";
 import { decodeAccessOutcome } from "../../storage/access/access-codec.ts";
 import { type BackupLedger, emptyLedger } from "../../storage/commands/backup-ledger.ts";
 import {
@@ -77,7 +71,7 @@ export class MetaShard {
     return this.#options.reconciler.map;
   }
 
-  /** Resolves when this node has its first map. */
+  /** Resolves when this node has its first map of a served level. */
   get known(): Promise<void> {
     return this.#options.reconciler.known;
   }
@@ -144,25 +138,15 @@ export class MetaShard {
   };
 
   /** See `ClusterService.keyedChange`. */
-  keyedChange(resource: Uint8Array, idempotency: IdempotencyKey): KeyedChange | null {
-    const { router } = this.#options;
-    if (!router.hasTable) {
+  keyedChange(resource: Uint8Array, idempotency: IdempotencyKey): KeyedChange {
+    if (!this.#options.router.hasTable) {
       throw notStarted();
     }
-    return hasFeature(router.featureLevel, "keyed_routes")
-      ? new KeyedMetaChange((...sent) => this.#execute(...sent), { resource, idempotency })
-      : null;
+    return new KeyedMetaChange((...sent) => this.#execute(...sent), { resource, idempotency });
   }
 
   /** Like `propose`, for a change of users or roles. */
   async changeAccess(command: AccessCommand): Promise<AccessOutcome> {
-    // A replica of release 0.4.0 cannot decode these changes, so they must not reach the log.
-    const isNew = featureOfChange(command.change) === "user_terms";
-    if (isNew && !hasFeature(this.#options.router.featureLevel, "user_terms")) {
-      const reason =
-        "login rules and limits work only when every node of the cluster runs the new release; see docs/upgrade.md";
-      return { type: "refused", epoch: 0, code: "upgrade_pending", reason };
-    }
     return decodeAccessOutcome(await this.#execute(command));
   }
 
@@ -206,11 +190,21 @@ export class MetaShard {
     return this.#options.replicas.metaMachine;
   }
 
-  #execute(command: MetaCommand, onLostAnswer?: () => void): Promise<Uint8Array> {
+  async #execute(command: MetaCommand, onLostAnswer?: () => void): Promise<Uint8Array> {
     const { router, replicas, clock } = this.#options;
+    // Any other command would be applied by the old rules of the map's level.
+    if (router.awaitsLevel && !leadsToServedLevel(command)) {
+      throw notStarted();
+    }
     const syncMs = syncMsOf(metaShard, replicas.multiRaft, this.#options);
     const timeoutMs = proposeTimeoutMs + proposeSyncs * syncMs;
     const context = ownContext(clock() + timeoutMs, { requestId: "cluster-map" });
     return router.executeEncoded(metaShard, encodeMetaCommand(command), context, onLostAnswer);
   }
+}
+
+function leadsToServedLevel(command: MetaCommand): boolean {
+  return command.type === "change"
+    ? command.change.type === "raiseFeatureLevel"
+    : command.type === "found";
 }

@@ -1,5 +1,4 @@
 import type { EventEmitter } from "node:events";
-import type { FeatureLevel } from "../../cluster/feature-level.ts";
 import type { MultiRaft } from "../../cluster/multiraft/multi-raft.ts";
 import type { ForwardRequest, ProcessStart } from "../../cluster/multiraft/interfaces/transport.ts";
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
@@ -46,8 +45,8 @@ export interface NodeCore {
   readonly signals: EventEmitter<NodeSignals>;
   /** Returns the leader of a shard, or null if this node cannot be sure of it. */
   readonly leaderOf: (shard: ShardId) => NodeId | null;
-  /** Returns the highest feature level that this node or a connected peer supports. */
-  readonly levelOf: (node: NodeId) => FeatureLevel | null;
+  /** Returns whether a node is this one, or has an open stream to it. */
+  readonly isConnected: (node: NodeId) => boolean;
 }
 
 /** The identity and the environment of a process. A simulation replaces time and randomness. */

@@ -1,4 +1,3 @@
-import type { FeatureLevel } from "../../cluster/feature-level.ts";
 import { type NodeId } from "../../cluster/types.ts";
 import {
   decodeLoad,
@@ -18,8 +17,7 @@ interface NodeLoadsOptions {
   readonly usage?: () => readonly UserUsage[];
   /** Returns all nodes of the cluster map, also this one. */
   readonly members: () => readonly NodeId[];
-  /** Returns the feature level of a connected node, otherwise null. */
-  readonly featureLevelOf: (node: NodeId) => FeatureLevel | null;
+  readonly isConnected: (node: NodeId) => boolean;
   readonly clock: () => number;
 }
 
@@ -27,8 +25,6 @@ interface NodeLoadsOptions {
 const answerTimeoutMs = 1000;
 /** Callers within this time share one answer, so that many readers cost as much as one. */
 const sharedForMs = 250;
-/** The first feature level at which nodes answer requests for their load. */
-const levelWithLoads = 2;
 
 /** The addition to the load that a caller wants: none, the health report (true), sizes or usage. */
 type Addition = boolean | "sizes" | "usage";
@@ -36,7 +32,7 @@ type Addition = boolean | "sizes" | "usage";
 /** The additions that a request names by one byte, which is their position plus 1. */
 const namedAdditions = ["sizes", "usage"] as const;
 
-/** Asks a node for its load. Earlier releases answer any payload with their report. */
+/** Asks a node for its load. */
 const loadCall: PeerCall<Addition, NodeLoad> = {
   kind: "load",
   request: {
@@ -97,11 +93,11 @@ export class NodeLoads {
 
   /** Returns the load of one node, or null if it did not answer. Never rejects. */
   async of(node: NodeId, addition: Addition = false): Promise<NodeLoad | null> {
-    const { nodeId, peers, featureLevelOf } = this.#options;
+    const { nodeId, peers, isConnected } = this.#options;
     if (node === nodeId) {
       return this.own(addition !== true && addition);
     }
-    if ((featureLevelOf(node) ?? 0) < levelWithLoads) {
+    if (!isConnected(node)) {
       return null;
     }
     return peers.ask(loadCall, node, addition, { timeoutMs: answerTimeoutMs });

@@ -1,4 +1,4 @@
-import { type FeatureLevel, hasFeature } from "../../cluster/feature-level.ts";
+import { type FeatureLevel, hasFeature, lowestServedLevel } from "../../cluster/feature-level.ts";
 import { jumpMin } from "../../cluster/jumps.ts";
 import { metaShard, type ShardId } from "../../cluster/types.ts";
 import type {
@@ -14,7 +14,7 @@ import type { GateCommand } from "../../storage/commands/closure.ts";
 import { namesOfQuery } from "../../storage/machine/key-queries.ts";
 import { passesGate } from "../../storage/machine/restore/shard-restore.ts";
 import { notStarted, ServiceError } from "../base/api/errors.ts";
-import { clusterClosed, readOfClosedCluster, restoreIncomplete } from "../base/api/restores.ts";
+import { clusterClosed, restoreIncomplete } from "../base/api/restores.ts";
 import type { Consistency, RequestContext, Served } from "../base/api/service.ts";
 import {
   AttemptSender,
@@ -25,7 +25,7 @@ import {
 } from "./attempts.ts";
 import { diskFull, keyMoving, mayPassAlone, snapshotExpired, tooMuchQueued } from "./failures.ts";
 import { encodeForwardedQuery, takesAnyAge } from "./forwarded-query.ts";
-import { decodeChoice, withFurtherKeys } from "./free-keys.ts";
+import { decodeChoice } from "./free-keys.ts";
 import type { LocalRead, LocalReads } from "./local-reads.ts";
 import type { RequestWindow } from "./request-window.ts";
 import { NamespaceRouter } from "./namespace-router.ts";
@@ -57,13 +57,18 @@ export class Router {
   readonly #attempts: AttemptSender;
   readonly #retries: RetryLoop;
   readonly #nearReads: NearReads;
+  /** The table of the newest map, whatever its level. */
+  #known: RoutingTable | null = null;
+  /** The same table, unless its level is too low to serve. */
   #table: RoutingTable | null = null;
   #lastMove = 0;
 
   constructor(options: RouterOptions) {
     this.#options = options;
-    this.#attempts = new AttemptSender({ ...options, epoch: () => this.table.epoch });
-    this.#retries = new RetryLoop(options, () => this.table);
+    // These two also carry the command that raises the level.
+    const known = (): RoutingTable => this.#known ?? this.table;
+    this.#attempts = new AttemptSender({ ...options, epoch: () => known().epoch });
+    this.#retries = new RetryLoop(options, known);
     this.#nearReads = new NearReads(options, this.#attempts, () => this.table);
     this.calls = new NamespaceRouter({
       ...options,
@@ -73,7 +78,8 @@ export class Router {
   }
 
   setTable(table: RoutingTable): void {
-    this.#table = table;
+    this.#known = table;
+    this.#table = table.featureLevel >= lowestServedLevel ? table : null;
     this.#options.majorities.follow(table.voters);
     const lastMove = Math.max(this.#lastMove, ...table.lastMoves.values());
     if (lastMove > this.#lastMove) {
@@ -92,7 +98,7 @@ export class Router {
     return this.#retries.pauseForMove(metaShard, tries);
   }
 
-  /** The current routing table. Throws `starting` if this node has no cluster map yet. */
+  /** The current routing table. Throws `starting` until this node has a map of a served level. */
   get table(): RoutingTable {
     if (this.#table === null) {
       throw notStarted();
@@ -102,6 +108,11 @@ export class Router {
 
   get hasTable(): boolean {
     return this.#table !== null;
+  }
+
+  /** Whether this node has a cluster map whose level must rise before the node can serve. */
+  get awaitsLevel(): boolean {
+    return this.#known !== this.#table;
   }
 
   get featureLevel(): FeatureLevel {
@@ -332,7 +343,7 @@ export class Router {
           needsOpenCluster(query, consistency, context) &&
           (isOfClosed || (await meta().isStillClosed()))
         ) {
-          throw readOfClosedCluster();
+          throw clusterClosed();
         }
         if (served.value.type === "expired") {
           throw snapshotExpired(`shard ${served.shard} has changed too much, or has restarted,`);
@@ -424,8 +435,7 @@ export class Router {
         onUnsettled?.();
       }
       if (keys.length > 0 || this.#leadOf(shard, lastMove) === 0) {
-        const one = { prefix, count: 1 };
-        return withFurtherKeys(value, count, () => this.chooseKeys(shard, one, context));
+        return keys;
       }
       await this.#retries.follow(routed, []);
     }

@@ -1,3 +1,4 @@
+import { lowestServedLevel } from "../../cluster/feature-level.ts";
 import { type Halt, haltText } from "../../cluster/halt.ts";
 import { startedFromCopies } from "../../cluster/health/old-copies.ts";
 import { metaShard, type NodeId, type ShardId } from "../../cluster/types.ts";
@@ -14,6 +15,8 @@ export interface HealthSnapshot {
   readonly isStopping: boolean;
   /** Epoch of the cluster map, or null if the node has no map yet. */
   readonly epoch: number | null;
+  /** Whether the feature level of that map is still too low to serve. */
+  readonly awaitsLevel?: boolean;
   /** Whether `hasCaughtUp` has ever returned true since the start of this node. */
   readonly hasCaughtUp: boolean;
   readonly isReader?: boolean;
@@ -110,11 +113,10 @@ export function liveness(node: HealthSnapshot, limits: HealthLimits): HealthRepo
  * either. A reader is also ready while it is cut off, because it serves reads by itself.
  */
 export function readiness(node: HealthSnapshot, limits: HealthLimits): HealthReport {
-  const hasMap = node.epoch !== null;
   return report([
     ...liveness(node, limits).checks,
     check("serving", !node.isStopping, node.isStopping ? "shutting down" : "takes requests"),
-    check("map", hasMap, hasMap ? `epoch ${node.epoch}` : "no cluster map yet"),
+    mapCheck(node),
     shardsCheck(node),
     check("start", node.hasCaughtUp || behind(node).length === 0, startDetail(node)),
     ...node.shards.map((shard) => shardCheck(shard, node.replicas)),
@@ -158,6 +160,18 @@ function behind(node: HealthSnapshot): readonly ShardId[] {
   );
   // A reader promises reads without a majority, so it needs its copies in any case.
   return [...new Set([...awaited, ...(isReader ? incomplete : [])])].sort((a, b) => a - b);
+}
+
+function mapCheck({ epoch, awaitsLevel = false }: HealthSnapshot): HealthCheck {
+  if (awaitsLevel) {
+    const need = "that needs a majority of shard 0, on nodes of this release";
+    return check(
+      "map",
+      false,
+      `the feature level must first rise to ${lowestServedLevel}: ${need}`,
+    );
+  }
+  return check("map", epoch !== null, epoch === null ? "no cluster map yet" : `epoch ${epoch}`);
 }
 
 function startDetail(node: HealthSnapshot): string {

@@ -1,4 +1,3 @@
-import { hasFeature } from "../../cluster/feature-level.ts";
 import type { NodeId } from "../../cluster/types.ts";
 import { decodeJson, shape } from "../base/api/json-shape.ts";
 import { isWork, type NodeWork, workWithout } from "../base/api/node-load.ts";
@@ -15,7 +14,7 @@ export interface LoadInterval extends NodeWork {
 /** The intervals of each node, oldest first. Null for a node that did not answer. */
 export type HistoryByNode = ReadonlyMap<NodeId, readonly LoadInterval[] | null>;
 
-interface LoadHistoryOptions extends Pick<NodeCore, "peers" | "levelOf"> {
+interface LoadHistoryOptions extends Pick<NodeCore, "peers" | "isConnected"> {
   readonly nodeId: NodeId;
   /** Returns all nodes of the cluster map, also this one. */
   readonly members: () => readonly NodeId[];
@@ -104,12 +103,11 @@ export class LoadHistory {
   }
 
   async #ask(node: NodeId): Promise<[NodeId, ReceivedIntervals]> {
-    const { nodeId, peers, levelOf, clock } = this.#options;
-    const level = levelOf(node);
+    const { nodeId, peers, isConnected, clock } = this.#options;
     let intervals: ReceivedIntervals["intervals"] = null;
     if (node === nodeId) {
       intervals = this.#own();
-    } else if (level !== null && hasFeature(level, "load_history")) {
+    } else if (isConnected(node)) {
       intervals = await peers.ask(historyCall, node, new Uint8Array(), { timeoutMs });
     }
     return [node, { atMs: clock(), intervals }];

@@ -2,7 +2,7 @@ import type { DataDirectory } from "../../storage/directory/data-directory.ts";
 import { measureSpace } from "../../storage/directory/disk-space.ts";
 import type { MultiRaft } from "../../cluster/multiraft/multi-raft.ts";
 import type { Replica } from "../../cluster/multiraft/replica/replica.ts";
-import { firstFeatureLevel } from "../../cluster/feature-level.ts";
+import { firstFeatureLevel, lowestServedLevel } from "../../cluster/feature-level.ts";
 import type { Halt } from "../../cluster/halt.ts";
 import type { FailingShard, HaltedReplica } from "../../cluster/health/evidence.ts";
 import type { PeerStatus, Transport } from "../../cluster/multiraft/interfaces/transport.ts";
@@ -273,6 +273,7 @@ export class Observation {
       tickSilenceMs: this.#lastTickMs === null ? null : clock() - this.#lastTickMs,
       isStopping: this.isStopping,
       epoch: meta.newestMap?.epoch ?? null,
+      awaitsLevel: (meta.newestMap?.featureLevel ?? Infinity) < lowestServedLevel,
       hasCaughtUp: this.#hasCaughtUp,
       isReader: this.#role() === "reader",
       shards: (meta.newestMap?.shards ?? [])

@@ -1,11 +1,10 @@
-import { hasFeature } from "../../cluster/feature-level.ts";
 import type { NodeId } from "../../cluster/types.ts";
 import type { ClusterEvent, ClusterEventKind } from "../base/api/events.ts";
 import type { NodeCore } from "../routing/node-core.ts";
 import { decodeJson } from "../base/api/json-shape.ts";
 import { bytesForm, type PeerCall } from "../routing/peer-calls.ts";
 
-interface SharedEventsOptions extends Pick<NodeCore, "peers" | "levelOf"> {
+interface SharedEventsOptions extends Pick<NodeCore, "peers" | "isConnected"> {
   readonly nodeId: NodeId;
   /** Returns all nodes of the cluster map, also this one. */
   readonly members: () => readonly NodeId[];
@@ -76,12 +75,11 @@ export class SharedEvents {
   }
 
   #send({ kind, detail, keys }: ClusterEvent): void {
-    const { nodeId, members, levelOf, peers } = this.#options;
+    const { nodeId, members, isConnected, peers } = this.#options;
     const named = keys && { ...keys, prefix: Buffer.from(keys.prefix).toString("base64url") };
     const bytes = Buffer.from(JSON.stringify({ kind, detail, keys: named }));
     for (const node of members()) {
-      const level = levelOf(node);
-      if (node !== nodeId && level !== null && hasFeature(level, "shared_events")) {
+      if (node !== nodeId && isConnected(node)) {
         void peers.ask(eventCall, node, bytes, { timeoutMs: patienceMs });
       }
     }

@@ -79,7 +79,7 @@ export const settingsField: Field<UserSettings> = new Field<UserSettings>(
   },
 );
 
-/** A user with its login rules and its limit. Needs the feature `user_terms`. */
+/** A user with its login rules and its limit. */
 export const wholeUserField: Field<User> = new Field<User>(
   (writer, user) => {
     userField.write(writer, user);

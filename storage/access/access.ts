@@ -72,7 +72,7 @@ export interface User extends UserSettings {
   readonly tokens: readonly Token[];
 }
 
-/** Returns whether a user has login rules or a limit, and so needs the feature `user_terms`. */
+/** Returns whether a user has login rules or a limit. */
 export function hasSettings({ logins, limit }: UserSettings): boolean {
   return logins !== undefined || limit !== undefined;
 }

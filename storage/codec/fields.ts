@@ -155,7 +155,7 @@ export interface Form<T> {
   readonly code: number;
   /** The properties besides `type`, or one field for the whole object. */
   readonly fields: Fields<Omit<T, "type">> | Field<T>;
-  /** A form that older releases cannot read. It is written only for values that need it. */
+  /** A second form, with its own code. It is written only for values that need it. */
   readonly later?: Form<T> & { readonly isNeeded: (value: T) => boolean };
 }
 

@@ -261,7 +261,7 @@ const status = struct<ArcStatus>({
 });
 
 /** Clients wait for these steps, so they are never throttled, nor refused for lack of resources. */
-const ofMoves = { ...ofNodes, feature: () => "arc_moves" as const, share: () => "light" as const };
+const ofMoves = { ...ofNodes, share: () => "light" as const };
 
 /** The descriptions of these commands, for the command table. */
 export const arcDescriptions: CommandDescriptions<ArcCommand> = {

@@ -38,7 +38,6 @@ export function describeBatch(
     fences: ({ writes }) => writes.flatMap(({ command }) => rowOf(command).fences(command)),
     joins: ({ writes }) => writes.flatMap(({ command }) => rowOf(command).joins(command)),
     hasResource: false,
-    feature: () => "batch_commands",
     grows: ({ writes }, shard) =>
       writes.some(({ command }) => rowOf(command).grows(command, shard)),
     deadline: ({ writes }, shard) =>

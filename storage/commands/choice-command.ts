@@ -28,7 +28,6 @@ export const choiceDescriptions: CommandDescriptions<ChoiceCommand> = {
     fields: { prefix: field.bytes, choice },
     targets: ({ prefix }) => [prefix],
     hasResource: true,
-    feature: () => "kept_choices",
     // Takes and deletions must work on full disks, and kept answers have a limit of their own.
     grows: never,
     deadline: nothing,

@@ -17,6 +17,5 @@ export const closeDescriptions: CommandDescriptions<CloseCommand> = {
     ...ofNodes,
     code: 58,
     fields: { revision: field.floor },
-    feature: () => "closed_revisions",
   },
 };

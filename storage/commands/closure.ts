@@ -142,5 +142,5 @@ export const gateFields: field.Fields<GateState> = {
 
 /** The description of `GateCommand` for data shards, for the command table. */
 export const gateDescriptions: CommandDescriptions<GateCommand> = {
-  write_gate: { ...ofNodes, code: 60, fields: gateFields, feature: () => "switchover" },
+  write_gate: { ...ofNodes, code: 60, fields: gateFields },
 };

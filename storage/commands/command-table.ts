@@ -1,4 +1,3 @@
-import type { Feature } from "../../cluster/feature-level.ts";
 import * as field from "../codec/fields.ts";
 import { arcDescriptions } from "./arc-commands.ts";
 import { describeBatch } from "./batch-command.ts";
@@ -88,14 +87,6 @@ export function fencesOf(command: Command): readonly Fence[] {
 export function resourceOf(command: Command): Uint8Array {
   const { hasResource, targets } = describe(command.type);
   return hasResource ? (targets(command)[0] ?? noName) : noName;
-}
-
-/**
- * Returns the feature that the cluster must have for a command, or null. Of several features, it
- * returns one with the highest level, because a cluster with that feature has the others, too.
- */
-export function featureOf(command: Command): Feature | null {
-  return describe(command.type).feature(command);
 }
 
 /**

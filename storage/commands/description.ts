@@ -1,7 +1,6 @@
 import type { Form } from "../codec/fields.ts";
 import type { Permission } from "../access/access.ts";
 import type { Fence, LockParty, TouchCommand, TransactionOperation } from "./key-commands.ts";
-import type { Feature } from "../../cluster/feature-level.ts";
 
 /** Things that can expire: a key, its delay, a lock, a place in its queue, or a TTL group. */
 export type DeadlineKind = "key" | "lock_holder" | "lock_waiter" | "group" | "delay";
@@ -62,8 +61,6 @@ export interface CommandDescription<C> extends Form<C> {
   readonly joins: (command: C) => readonly Uint8Array[];
   /** Whether an Idempotency-Key belongs to the first target. Decides what shards store. */
   readonly hasResource: boolean;
-  /** Returns the newest feature that the command needs, or null if every release can apply it. */
-  readonly feature: (command: C) => Feature | null;
   /** Returns whether the command could store more data; see `mayGrow`. */
   readonly grows: (command: C, shard: LeaderView | null) => boolean;
   /** Returns the kind of deadline that the command could add. A renewal adds none. */
@@ -96,7 +93,7 @@ export const noName: Uint8Array = new Uint8Array(0);
 export const empty: readonly never[] = [];
 /** The property of a command that has no such names. */
 export const none = (): readonly never[] => empty;
-/** The property of a command that needs no feature, or adds no deadline. */
+/** The property of a command that adds no deadline. */
 export const nothing = (): null => null;
 /** A property that holds for every command of a type. */
 export const always = (): boolean => true;

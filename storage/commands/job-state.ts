@@ -1,4 +1,3 @@
-import type { Feature } from "../../cluster/feature-level.ts";
 import * as field from "../codec/fields.ts";
 import type { ByteReader, ByteWriter } from "../codec/wire-codec.ts";
 
@@ -11,12 +10,12 @@ export interface JobStart {
   readonly delayMs: number;
   /**
    * If set, the delay ends at this time of day, in milliseconds since 1970, and `delayMs` is only
-   * an estimate. Needs the feature `job_starts`.
+   * an estimate.
    */
   readonly atMs?: number;
 }
 
-/** The delay and the failures of a key in a queue. Needs the feature `job_states`. */
+/** The delay and the failures of a key in a queue. */
 export interface QueueJobState extends JobStart {
   /** Number of failed attempts. */
   readonly attempts: number;
@@ -24,7 +23,7 @@ export interface QueueJobState extends JobStart {
   readonly error: string;
   /** Set if the job has no attempt left: the name of its dead letter, to which it must move. */
   readonly deadLetter: Uint8Array | null;
-  /** Set if the job may have killed its last worker. Needs the feature `suspects`. */
+  /** Set if the job may have killed its last worker. */
   readonly isSuspect?: true;
 }
 
@@ -88,7 +87,7 @@ export function unlessNew(job: QueueJobState | undefined): QueueJobState | undef
 
 /**
  * Returns the state of a record for queries and backups. If it has a delay, `left` says how much of
- * it remains. `isSuspect` is left out, so that earlier releases can read the backups.
+ * it remains. `isSuspect` is left out, because backups do not have it.
  */
 export function jobWithRest(
   record: MaybeJob,
@@ -101,13 +100,8 @@ export function jobWithRest(
   if (job.delayMs > 0) {
     return { ...job, delayMs: Math.max(1, left(job.delayMs)) };
   }
-  // Feeds and restores use the result, so every state of release 0.5.0 stays, even an empty one.
+  // Feeds and restores use the result, and digests depend on it. So even an empty state stays.
   return isSuspect ? unlessNew(job) : job;
-}
-
-/** Returns the feature that a command needs to carry the state of a job. */
-export function featureOfJob({ atMs, isSuspect }: QueueJobState): Feature {
-  return isSuspect ? "suspects" : atMs === undefined ? "job_states" : "job_starts";
 }
 
 const { bytes, optional, struct, uint } = field;
@@ -115,7 +109,7 @@ const { bytes, optional, struct, uint } = field;
 /** The bits that announce the optional parts of a state. */
 const parts = { deadLetter: 1, atMs: 2, isSuspect: 4, all: 7 } as const;
 
-/** The binary form of a `QueueJobState`. Without `atMs` and `isSuspect`, it is that of level 6. */
+/** The binary form of a `QueueJobState`. */
 export const jobStateField: field.Field<QueueJobState> = new field.Field(
   (writer, { attempts, error, delayMs, deadLetter, atMs, isSuspect }) => {
     writer.varuint(attempts);

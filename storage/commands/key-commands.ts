@@ -87,7 +87,7 @@ export interface PutCommand extends KeyChange, MaybeLarge, MaybeJob {
   readonly contentType: string;
   readonly ttlMs: TtlChange;
   readonly wantPrevious: boolean;
-  /** If set, a delayed job keeps its state and its delay. Needs the feature `job_starts`. */
+  /** If set, a delayed job keeps its state and its delay. */
   readonly keepsDelay?: true;
   /** Goes with `keepsDelay`: the time of day at which `ttlMs` ends, by the sender's clock. */
   readonly expiresAtMs?: number;

@@ -1,5 +1,4 @@
 import { assert } from "../../cluster/assert.ts";
-import { type Feature, featureLevels } from "../../cluster/feature-level.ts";
 import * as field from "../codec/fields.ts";
 import { Field } from "../codec/fields.ts";
 import type { ByteReader, ByteWriter } from "../codec/wire-codec.ts";
@@ -36,14 +35,7 @@ import {
 } from "./key-commands.ts";
 import { contentTypeField } from "../codec/content-types.ts";
 import { readManifest, withManifest, writeManifest } from "./large-manifest.ts";
-import {
-  featureOfJob,
-  isDelayed,
-  readJobState,
-  unlessNew,
-  withJob,
-  writeJobState,
-} from "./job-state.ts";
+import { isDelayed, readJobState, withJob, writeJobState } from "./job-state.ts";
 
 /* The binary forms and the rows of the commands in key-commands.ts. */
 
@@ -281,7 +273,6 @@ const onKey = {
   joins: ({ ttlMs = null }: KeyWrite): readonly Uint8Array[] =>
     isGroup(ttlMs) ? [ttlMs.group] : empty,
   hasResource: true,
-  feature: ({ ttlMs = null }: KeyWrite) => featureOfTtl(ttlMs),
   deadline: ({ key, ttlMs = null }: KeyWrite, shard: LeaderView) =>
     isOwnTtl(ttlMs) && !shard.hasDeadline("key", key) ? "key" : null,
   uses: ({ key, fence, ttlMs = null }: KeyWrite): readonly NameUse[] => [
@@ -299,14 +290,6 @@ export const singleDescriptions: CommandDescriptions<SingleCommand> = {
     ...onKey,
     ...operationForms.put,
     grows: always,
-    feature: (command) => {
-      const { job, large } = command;
-      // An empty state asks for another run without a delay. Release 0.5.0 would store it.
-      if (command.keepsDelay || (job !== undefined && unlessNew(job) === undefined)) {
-        return "job_starts";
-      }
-      return job ? featureOfJob(job) : large ? "large_values" : onKey.feature(command);
-    },
     deadline: (command, shard) =>
       isDelayed(command) && !shard.hasDeadline("delay", command.key)
         ? "key"
@@ -349,7 +332,6 @@ export const singleDescriptions: CommandDescriptions<SingleCommand> = {
     code: 13,
     fields: { key: bytes, idempotencyKey: text },
     targets: ({ key }) => [key],
-    feature: () => "kept_answers",
     grows: never,
     deadline: nothing,
     reads: () => 0,
@@ -374,10 +356,6 @@ const transaction: CommandDescription<TransactionCommand> = {
   fences: (command) => writesOf(command).flatMap(onKey.fences),
   joins: (command) => writesOf(command).flatMap(onKey.joins),
   hasResource: true,
-  feature: (command) =>
-    writesOf(command)
-      .map((each) => rowOf(each).feature(each))
-      .reduce(newerOf, featureOfForms(command)),
   grows: (command, shard) => writesOf(command).some((each) => rowOf(each).grows(each, shard)),
   deadline: (command, shard) =>
     writesOf(command).some((each) => rowOf(each).deadline(each, shard) !== null) ? "key" : null,
@@ -402,7 +380,6 @@ const onGroup = {
   ...plain,
   hasResource: true,
   targets: ({ group }: { readonly group: Uint8Array }) => [group],
-  feature: () => "ttl_groups" as const,
   needs: ({ group }: { readonly group: Uint8Array }) => [need("write", group)],
 } as const;
 
@@ -422,7 +399,6 @@ export const keyDescriptions: CommandDescriptions<KeyCommand> = {
   group_renew: {
     ...onGroup,
     code: 91,
-    feature: () => "user_terms",
     uses: none,
     fields: { group: bytes, ttlMs: uint },
     grows: never,
@@ -464,27 +440,6 @@ function writesOf(command: TransactionCommand): Exclude<TransactionOperation, { 
   return [...command.success, ...command.failure].filter((each) => each.type !== "get");
 }
 
-function featureOfForms(command: TransactionCommand): Feature | null {
-  if (command.compares.some(({ operator }) => operator === "at_most" || operator === "at_least")) {
-    return "inclusive_comparisons";
-  }
-  const usesNumbers =
-    command.compares.some(({ target }) => target === "number") ||
-    writesOf(command).some(({ type }) => type === "increment" || type === "append");
-  return usesNumbers ? "transaction_updates" : null;
-}
-
-function featureOfTtl(ttl: TtlChange): Feature | null {
-  if (ttl === null || typeof ttl !== "object") {
-    return null;
-  }
-  return isGroup(ttl) ? "ttl_groups" : "initial_ttl";
-}
-
 function isOwnTtl(ttl: TtlChange): boolean {
   return ttl !== null && ttl !== "keep" && !isGroup(ttl);
-}
-
-function newerOf(a: Feature | null, b: Feature | null): Feature | null {
-  return a === null || (b !== null && featureLevels[b] > featureLevels[a]) ? b : a;
 }

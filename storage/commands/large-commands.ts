@@ -82,7 +82,7 @@ export type LargeResultTypes = { [Type in LargeCommand["type"]]: "done" | "uploa
 /** Reads the stage of an upload from its home, or a chunk from its shard. */
 export type LargeQuery =
   | (UploadName & { readonly type: "upload" })
-  /** A probe gets empty bytes in place of the chunk. It needs the feature `mended_values`. */
+  /** A probe gets empty bytes in place of the chunk. */
   | (ChunkName & { readonly type: "chunk"; readonly isProbe?: true | undefined });
 
 /** The result of a `LargeQuery`. `bytes` is null if the replica does not have the chunk. */
@@ -124,7 +124,6 @@ const chunk = { ...upload, index: uint };
 const upkeep = {
   ...ofNodes,
   targets: (command: LargeCommand) => [routingKeyOfLarge(command)],
-  feature: () => "large_values" as const,
 };
 const ofClients = {
   ...upkeep,

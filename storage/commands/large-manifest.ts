@@ -41,7 +41,7 @@ export const manifestField: field.Field<LargeValue> = field.struct({
 
 /**
  * Announces a manifest in front of a content type, whose codes are all lower. So other records keep
- * their form, and earlier releases refuse a large value instead of reading it as empty.
+ * their form.
  */
 const manifestMark = 0xff;
 

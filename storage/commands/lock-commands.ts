@@ -110,9 +110,9 @@ export interface TakeCommand {
   readonly key: Uint8Array;
   readonly owner: string;
   readonly ttlMs: number;
-  /** Applies if the attempt fails, or if the claim expires. Needs the feature `job_states`. */
+  /** Applies if the attempt fails, or if the claim expires. */
   readonly policy?: RetryPolicy | undefined;
-  /** Set if the sender has found this lane free; see `sharesLane`. Needs the feature `suspects`. */
+  /** Set if the sender has found this lane free; see `sharesLane`. */
   readonly lane?: string | undefined;
 }
 
@@ -140,7 +140,6 @@ export interface FailCommand {
   readonly key: Uint8Array;
   readonly token: Revision;
   readonly error: string;
-  /** Needs the feature `job_starts`. */
   readonly plan?: FailurePlan | undefined;
 }
 
@@ -229,7 +228,6 @@ const onLock = {
   ...plain,
   hasResource: true,
   targets: ({ lock }: { readonly lock: Uint8Array }) => [lock],
-  feature: nothing,
   reads: ({ lock }: { readonly lock: Uint8Array }, sizes: RowSizes) => sizes.ofLock(lock),
   needs: ({ lock }: { readonly lock: Uint8Array }) => [need("lock", lock)],
 } as const;
@@ -249,7 +247,6 @@ export const lockDescriptions: CommandDescriptions<LockCommand> = {
         served: field.optional(field.struct({ by: text, forMs: uint })),
       },
     },
-    feature: ({ token, served }) => (token === null && served === null ? null : "lock_claims"),
     // A renewal changes only the row that the lock has. But its token may be out of date.
     grows: ({ lock, owner, token, wait }, shard) => {
       // The lock of a queue's lanes is a step of a take, which works on a full disk.
@@ -306,8 +303,6 @@ export const lockDescriptions: CommandDescriptions<LockCommand> = {
     },
     targets: ({ key }) => [key],
     hasResource: true,
-    feature: ({ policy, lane }) =>
-      lane !== undefined ? "suspects" : policy === undefined ? "queues" : "job_states",
     // A claim is a new row. But a key has at most one, and workers free space by emptying queues.
     grows: never,
     deadline: () => "lock_holder",
@@ -327,7 +322,6 @@ export const lockDescriptions: CommandDescriptions<LockCommand> = {
     targets: ({ key }) => [key],
     fences: ({ key, token }) => [{ lock: key, token }],
     hasResource: true,
-    feature: ({ plan }) => (plan === undefined ? "job_states" : "job_starts"),
     grows: never,
     // The delay replaces the deadline of the claim.
     deadline: nothing,

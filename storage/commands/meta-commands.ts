@@ -25,11 +25,19 @@ import {
   routingField,
   shardIdField,
 } from "./reconfiguration-codec.ts";
+import { lowestServedLevel } from "../../cluster/feature-level.ts";
 import { readFeatureLevel } from "./record-codec.ts";
 import { markCommandForm, type RestoreMarkCommand } from "./restore-commands.ts";
 import type { IdempotencyKey } from "./commands.ts";
 import type { TimePassedCommand } from "./time-commands.ts";
 import { type BanCommand, recoveryField } from "./recovery.ts";
+
+/** Lets the nodes serve a cluster of a lower level. It asks no peer, because none can be older. */
+export const raiseToServedLevel = {
+  type: "change",
+  change: { type: "raiseFeatureLevel", featureLevel: lowestServedLevel },
+  ifEpoch: null,
+} as const satisfies MapCommand;
 
 /** A command for the meta shard. It is an entry in the log of shard 0. */
 export type MetaCommand =
@@ -46,7 +54,7 @@ export type MetaCommand =
 /**
  * One step of a request with an Idempotency-Key. If the key has a note, the result is that note.
  * Otherwise the shard applies `command`, and keeps a note in the same entry, unless the command
- * changes nothing. Without a command and a note, it only asks. Needs the feature `keyed_routes`.
+ * changes nothing. Without a command and a note, it only asks.
  */
 export interface KeyedMetaCommand {
   readonly type: "keyed";

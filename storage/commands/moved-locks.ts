@@ -22,7 +22,7 @@ export interface MovedClaim {
   readonly isRewritten: boolean;
 }
 
-/** Reads the held locks from the name `start` on. Needs the feature `moved_locks`. */
+/** Reads the held locks from the name `start` on. */
 export interface HeldLocksQuery {
   readonly type: "held_locks";
   readonly start: Uint8Array;
@@ -88,7 +88,6 @@ export const movedLockDescriptions: CommandDescriptions<RestoreLocksCommand> = {
     code: 96,
     fields: { attempt: uint, stamp: text, locks: list(movedLockField) },
     targets: ({ locks }) => locks.map(({ name }) => name),
-    feature: () => "moved_locks",
     reads: ({ locks }, sizes) => locks.reduce((sum, { name }) => sum + sizes.ofLock(name), 0),
   },
 };

@@ -1,5 +1,4 @@
 import { unreachable } from "../../cluster/assert.ts";
-import { type Feature, featureLevels } from "../../cluster/feature-level.ts";
 import type { AppliedResult } from "../../cluster/multiraft/interfaces/state-machine.ts";
 import * as field from "../codec/fields.ts";
 import { Field } from "../codec/fields.ts";
@@ -19,7 +18,6 @@ import type {
   Result,
   TransactionOperationResult,
 } from "./commands.ts";
-import { featureOfJob, type QueueJobState } from "./job-state.ts";
 import { lockResultForms } from "./lock-commands.ts";
 import {
   isSpared,
@@ -36,7 +34,7 @@ const { bool, revision, uint } = field;
 /*
  * outcome := version u8, marks u8, revision, result type u8, fields
  *
- * Marks: 1 replayed, 2 abridged (only since feature level 2).
+ * Marks: 1 replayed, 2 abridged.
  *
  * Shards store outcomes for retries, so never reuse the number of a type.
  */
@@ -204,37 +202,6 @@ export function withoutRecord(result: TransactionOperationResult): TransactionOp
     default:
       return unreachable(result);
   }
-}
-
-/** Returns the feature that a node needs to read a kept result. Null if release 0.5.0 reads it. */
-export function featureOfResult(
-  result: CommandResult | TransactionOperationResult,
-): Feature | null {
-  switch (result.type) {
-    case "expires_first":
-    case "no_dead_letter":
-      return "job_starts";
-    case "take_apart":
-      return "suspects";
-    case "failed":
-      return laterFeatureOf(result.job);
-    case "put":
-    case "delete":
-      return laterFeatureOf(result.previous?.job);
-    case "get":
-    case "taken":
-      return laterFeatureOf(result.record?.job);
-    case "transaction":
-    case "decided":
-      return result.results.map(featureOfResult).find((feature) => feature !== null) ?? null;
-    default:
-      return null;
-  }
-}
-
-function laterFeatureOf(job: QueueJobState | undefined): Feature | null {
-  const feature = job && featureOfJob(job);
-  return feature && featureLevels[feature] > featureLevels.job_states ? feature : null;
 }
 
 function writeOutcome(writer: ByteWriter, outcome: CommandOutcome): void {

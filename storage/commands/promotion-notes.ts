@@ -38,7 +38,7 @@ export interface PromotionNotes {
   readonly absences: readonly Absence[];
 }
 
-/** A change of these notes. Each needs the feature `promotion_records`. */
+/** A change of these notes. */
 export type PromotionChange =
   /** Does nothing if the promotion is known, so the first decision stays. */
   | { readonly type: "promotion"; readonly promotion: KnownPromotion }

@@ -18,10 +18,10 @@ export type Query =
   | HeldLocksQuery
   | LargeQuery
   | ArcsQuery
-  /** A loading shard answers this query and the next, too. Release 0.2.0 knows neither. */
+  /** A loading shard answers this query and the next, too. */
   | { readonly type: "restore_progress" }
   | ContentsQuery
-  /** Needs a node of feature level 6. A loading shard answers it. */
+  /** A loading shard answers it. */
   | { readonly type: "restore_gate" }
   | HoldingQuery
   | JudgeQuery
@@ -52,13 +52,13 @@ export interface ScanQuery {
   readonly limit: number;
   readonly bytesMax: number;
   readonly keysOnly: boolean;
-  /** Asks for the TTL groups of the keys. Needs the feature `listed_groups`. */
+  /** Asks for the TTL groups of the keys. */
   readonly withGroups?: true | undefined;
-  /** Reads the keys as of this closed revision. Needs the feature `closed_revisions`. */
+  /** Reads the keys as of this closed revision. */
   readonly at?: Revision | undefined;
   /**
    * `reverse` begins with the last key. `count` returns `counted` and no items, and stops after
-   * `limit` rows or about `bytesMax` bytes on the disk. Both need the feature `list_modes`.
+   * `limit` rows or about `bytesMax` bytes on the disk.
    */
   readonly mode?: "reverse" | "count" | undefined;
   /**
@@ -80,7 +80,7 @@ export interface LocksQuery {
   readonly prefix: Uint8Array;
   readonly start: Uint8Array | null;
   readonly limit: number;
-  /** Selects the claims of suspects that share this lane. Needs the feature `suspects`. */
+  /** Selects the claims of suspects that share this lane. */
   readonly lane?: string;
 }
 

@@ -45,7 +45,7 @@ export interface ReviveCommand {
 
 /** The description of the only command that a recovery sends to data shards. */
 export const recoveryDescriptions: CommandDescriptions<ReviveCommand> = {
-  revive: { ...ofNodes, code: 24, fields: {}, feature: () => "recovery" },
+  revive: { ...ofNodes, code: 24, fields: {} },
 };
 
 const { list, struct, text, uint } = field;

@@ -1,4 +1,3 @@
-import { type Feature, featureLevels } from "../../cluster/feature-level.ts";
 import { hash } from "node:crypto";
 import { awaitedBackupId } from "../../cluster/sharding/cluster-map.ts";
 import { Revision } from "../../cluster/types.ts";
@@ -16,7 +15,6 @@ import {
   writeManifest,
 } from "./large-manifest.ts";
 import {
-  featureOfJob,
   isDelayed,
   jobWithRest,
   type MaybeJob,
@@ -103,14 +101,14 @@ export interface RestoreLoadCommand {
   readonly overwrites: boolean;
   readonly groups: readonly (RestoredTime & { readonly name: Uint8Array })[];
   /**
-   * With an attempt and the feature `fed_answers`, each replaces the answer of its name, and one
-   * with an empty outcome deletes it. Otherwise an existing answer stays.
+   * With an attempt, each replaces the answer of its name, and one with an empty outcome deletes
+   * it. Otherwise an existing answer stays.
    */
   readonly answers: readonly RestoredAnswer[];
   readonly keys: readonly RestoredKey[];
   /**
    * The ids of large values that have lost a chunk. A key with the same content replaces such a
-   * value, also without `overwrites`. Needs the feature `mended_values`.
+   * value, also without `overwrites`.
    */
   readonly incomplete?: readonly string[] | undefined;
 }
@@ -131,8 +129,8 @@ export interface RestoreUploadCommand extends Pick<
 
 /**
  * Deletes keys of an abandoned restore, and some kept answers. The shard must be `closed` for this
- * attempt. Returns `restore_staged`, whose `keys` counts both. See `restoreReadBytesMax`. With
- * the feature `fed_answers`, a command without keys also works on a shard that is `loading`.
+ * attempt. Returns `restore_staged`, whose `keys` counts both. See `restoreReadBytesMax`. A
+ * command without keys also works on a shard that is `loading`.
  */
 export interface RestoreDiscardCommand {
   readonly type: "restore_discard";
@@ -194,7 +192,7 @@ export type RestoreResult =
  */
 export const restoreReadBytesMax = 2 * 1024 * 1024;
 
-/** Lists the keys or the TTL groups of a loading shard. Needs the feature `standby_steps`. */
+/** Lists the keys or the TTL groups of a loading shard. */
 export interface ContentsQuery {
   readonly type: "restore_contents";
   readonly ofGroups: boolean;
@@ -271,7 +269,7 @@ export interface RestoreMark {
   readonly revision: Revision;
   /** Random text that is new after each complete restore, and empty before the first. */
   readonly lineage: string;
-  /** Present if the restore follows a continuous backup. Needs the feature `standby`. */
+  /** Present if the restore follows a continuous backup. */
   readonly standby?: StandbyProgress | undefined;
 }
 
@@ -284,9 +282,9 @@ export interface StandbyProgress {
   readonly applied: number;
   /** The last segment of which the cluster may have a part. */
   readonly applying: number;
-  /** The revision of the source in the state `applied`. It is kept from feature level 5 on. */
+  /** The revision of the source in the state `applied`. A stored mark may lack it. */
   readonly revision?: number;
-  /** The stamp of the segment `applying`. Needs the feature `standby_descent`. */
+  /** The stamp of the segment `applying`. */
   readonly stamp?: string;
   /** Present while the source lacks changes that the standby has. Needs the same feature. */
   readonly hasDiverged?: true;
@@ -358,7 +356,7 @@ export interface RestoreMarkCommand {
   readonly access: RestoredAccess | null;
   /**
    * The records with the users and roles of a standby's state. They are kept, without any effect,
-   * until the restore ends. Empty: they are unknown. Needs the feature `standby_steps`.
+   * until the restore ends. Empty: they are unknown.
    */
   readonly users?: Uint8Array | undefined;
 }
@@ -428,7 +426,6 @@ export const restoreDescriptions: CommandDescriptions<RestoreCommand> = {
     ...ofNodes,
     code: 20,
     fields: { attempt: uint, stage: stageField, revision: field.floor },
-    feature: () => "restore",
   },
   restore_load: {
     ...ofNodes,
@@ -442,14 +439,6 @@ export const restoreDescriptions: CommandDescriptions<RestoreCommand> = {
     ],
     // A small load would otherwise slow down its own restore.
     share: () => "heavy",
-    feature: (command) =>
-      command.keys.reduce<Feature>(
-        (newest, { job }) =>
-          job && featureLevels[featureOfJob(job)] >= featureLevels[newest]
-            ? featureOfJob(job)
-            : newest,
-        mends(command) ? "mended_values" : "restore",
-      ),
     grows: always,
     deadline: ({ groups, keys }, shard) =>
       keys.some((each) => (each.time !== null || isDelayed(each)) && !shard.hasKey(each.key))
@@ -475,7 +464,6 @@ export const restoreDescriptions: CommandDescriptions<RestoreCommand> = {
     fields: uploadFields as field.Fields<Omit<RestoreUploadCommand, "type">>,
     later: { code: 81, isNeeded: mends, fields: { ...uploadFields, incomplete } },
     targets: ({ key }) => [key],
-    feature: (command) => (mends(command) ? "mended_values" : "large_values"),
     grows: always,
     reads: ({ key }, sizes) => sizes.ofKey(key),
   },
@@ -483,7 +471,6 @@ export const restoreDescriptions: CommandDescriptions<RestoreCommand> = {
     ...ofNodes,
     code: 22,
     fields: { attempt: uint, keys: list(bytes) },
-    feature: () => "restore",
     reads: () => restoreReadBytesMax,
   },
   restore_drop: {
@@ -491,7 +478,6 @@ export const restoreDescriptions: CommandDescriptions<RestoreCommand> = {
     code: 59,
     fields: { attempt: uint, keys: list(bytes), groups: list(bytes) },
     share: () => "heavy",
-    feature: () => "standby",
     reads: ({ keys }, sizes) =>
       keys.reduce((sum, key) => (sum < restoreReadBytesMax ? sum + sizes.ofKey(key) : sum), 0),
   },

@@ -86,28 +86,22 @@ export const timeDescriptions: CommandDescriptions<TimeCommand> = {
       rows.ofDeadline(command);
       rows.ofKey(command.key);
     },
-    feature: ({ kind }) =>
-      kind === "delay" ? "job_states" : kind === "group" ? "ttl_groups" : null,
   },
   ttl_checkpoint: {
     ...ofNodes,
     code: 11,
     fields: { remaining: checkpoints },
     ahead: ({ remaining }, rows) => remaining.forEach((each) => rows.ofDeadline(each)),
-    feature: ({ remaining }) =>
-      remaining.some(({ kind }) => kind === "group") ? "ttl_groups" : null,
   },
   expiry_clock: {
     ...ofNodes,
     code: 28,
     fields: { fromMs: uint, toMs: uint, remaining: checkpoints },
     ahead: ({ remaining }, rows) => remaining.forEach((each) => rows.ofDeadline(each)),
-    feature: () => "expiry_clock",
   },
   time_passed: {
     ...ofNodes,
     code: 14,
     fields: { clockMs: uint, elapsedMs: uint },
-    feature: () => "kept_answers",
   },
 };

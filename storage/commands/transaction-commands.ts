@@ -231,7 +231,6 @@ const onPart: Omit<
   fences: ({ part }) => transaction.fences(part),
   joins: ({ part }) => transaction.joins(part),
   hasResource: false,
-  feature: () => "transactions_over_shards",
   grows: ({ part }, shard) => transaction.grows(part, shard),
   deadline: ({ part }, shard) => transaction.deadline(part, shard),
   uses: ({ part }, shard) => transaction.uses(part, shard),
@@ -239,7 +238,6 @@ const onPart: Omit<
   reads: ({ part }, sizes) => transaction.reads(part, sizes),
   needs: ({ part }) => transaction.needs(part),
 };
-const ofLedger = { ...ofNodes, feature: () => "transactions_over_shards" as const };
 
 /** The descriptions of the steps, for the command table. */
 export const stepDescriptions: CommandDescriptions<StepCommand> = {
@@ -270,9 +268,9 @@ export const stepDescriptions: CommandDescriptions<StepCommand> = {
     hasResource: true,
     targets: (command) => [command.resource, ...onPart.targets(command)],
   },
-  txn_finish: { ...ofLedger, code: 34, fields: { id: text, commit: optional(commitField) } },
-  txn_inquire: { ...ofLedger, code: 35, fields: { attempt: attemptField } },
-  txn_forget: { ...ofLedger, code: 36, fields: { ids: list(text) } },
+  txn_finish: { ...ofNodes, code: 34, fields: { id: text, commit: optional(commitField) } },
+  txn_inquire: { ...ofNodes, code: 35, fields: { attempt: attemptField } },
+  txn_forget: { ...ofNodes, code: 36, fields: { ids: list(text) } },
 };
 
 /** The forms of their results. */

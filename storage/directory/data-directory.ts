@@ -1,6 +1,7 @@
 import { randomInt } from "node:crypto";
 import { join } from "node:path";
 import { assert } from "../../cluster/assert.ts";
+import { lowestServedLevel } from "../../cluster/feature-level.ts";
 import type { Database, Databases } from "../disk/database.ts";
 import { storeFailure } from "../disk/failure.ts";
 import type { LevelDatabase } from "../disk/level-database.ts";
@@ -129,7 +130,15 @@ export class DataDirectory {
         await completeStore(path, state, log, begun);
       }
       const incarnation = begun.incarnation + randomInt(1, incarnationStepMax + 1);
-      const identity = { ...begun, isComplete: true, isOldFormat: false, incarnation };
+      // From now on, the store gets formats of this level. So older releases must refuse it.
+      const featureLevel = Math.max(begun.featureLevel, lowestServedLevel);
+      const identity = {
+        ...begun,
+        isComplete: true,
+        isOldFormat: false,
+        incarnation,
+        featureLevel,
+      };
       // This write also ends a migration. Before it, the copy of the journal does not count.
       await writeIdentity(path, identity);
       if (begun.isOldFormat === true) {

@@ -42,7 +42,7 @@ export interface FeedVersion {
   readonly value: Uint8Array;
 }
 
-/** A kept answer, or its acknowledgement if `outcome` is empty. Needs the feature `fed_answers`. */
+/** A kept answer, or its acknowledgement if `outcome` is empty. */
 export interface FeedAnswer extends Omit<RestoredAnswer, "name"> {
   readonly type: "answer";
   /** The name of the answer. */

@@ -31,19 +31,18 @@ export type NamespaceCommand =
   | { readonly type: "expire"; readonly id: bigint; readonly index: number }
   /** Removes some compacted versions. After the last one, it goes on to revision `upTo`. */
   | { readonly type: "sweep"; readonly upTo: number }
-  /** Continues at `revision`, and keeps the history. Needs the feature `skipped_revisions`. */
+  /** Continues at `revision`, and keeps the history. */
   | { readonly type: "skip"; readonly revision: number }
-  /** Needs the feature `switchover`. */
   | GateCommand
   | { readonly type: "load_begin" }
   | FencedStep
   /**
    * Applies `step`, if there is one, unless the namespace has seen a later attempt or is not being
-   * loaded. Needs the feature `standby_steps`.
+   * loaded.
    */
   | { readonly type: "load_fenced"; readonly attempt: number; readonly step: FencedStep | null };
 
-/** The commands of a load. Its end can be fenced from the feature `restarted_loads` on. */
+/** The commands of a load. */
 export type FencedStep =
   | {
       readonly type: "load";
@@ -52,13 +51,13 @@ export type FencedStep =
       /** Null in a restore, which must bring back a namespace that was above its quota. */
       readonly quotaBytes: number | null;
     }
-  /** Removes loaded keys, and the leases that lose their last key. Needs the feature `standby`. */
+  /** Removes loaded keys, and the leases that lose their last key. */
   | { readonly type: "load_drop"; readonly keys: readonly Uint8Array[] }
   /** Removes some loaded keys, and these leases if none is left. Needs `restarted_loads`. */
   | { readonly type: "load_clear"; readonly leases: readonly bigint[] }
   /** With `keys`, it is refused unless the namespace has so many. That needs `counted_loads`. */
   | { readonly type: "load_end"; readonly revision: number; readonly keys?: number | undefined }
-  /** Like `load_end`, but `revision` may have had deletions. Needs the feature `import_gaps`. */
+  /** Like `load_end`, but `revision` may have had deletions. */
   | { readonly type: "import_end"; readonly revision: number };
 
 /** A command, with the id by which the shard recognises a retry. */
@@ -97,7 +96,6 @@ export type NamespaceOutcome =
 /** A read that takes a few milliseconds at most. A long read is a series of them. */
 export type NamespaceQuery =
   | { readonly type: "status" }
-  /** Needs a node of feature level 6. */
   | { readonly type: "gate" }
   /** Runs a request that has no write in any branch. */
   | { readonly type: "verdict"; readonly request: KeyRequest }
@@ -122,11 +120,11 @@ export type NamespaceQuery =
     } & NamespaceRange)
   /** Returns the keys of the lease from `keysFrom` on. */
   | { readonly type: "lease"; readonly id: bigint; readonly keysFrom: Uint8Array | null }
-  /** Renews leases in the memory of the leader. Needs the feature `leader_renewals`. */
+  /** Renews leases in the memory of the leader. */
   | { readonly type: "renew"; readonly ids: readonly bigint[] }
-  /** With `isOfLoad`, it also works during a load. That needs the feature `restarted_loads`. */
+  /** With `isOfLoad`, it also works during a load. */
   | { readonly type: "leases"; readonly isOfLoad?: true | undefined }
-  /** Like `page`, but while the namespace is being loaded. Needs the feature `standby_steps`. */
+  /** Like `page`, but while the namespace is being loaded. */
   | { readonly type: "loaded"; readonly start: Uint8Array };
 
 /** The answer to the query of the same type. `revision` is that of the replica. */

@@ -1,4 +1,3 @@
-import { type FeatureLevel, hasFeature } from "../../cluster/feature-level.ts";
 import type { Database, KeyRange } from "../disk/database.ts";
 import { StoreFailure } from "../disk/failure.ts";
 import { keyAfter, latin1Of } from "../disk/key-ranges.ts";
@@ -175,11 +174,6 @@ export class PayloadStore {
     }
     const rows = rangesOf(damaged);
     return keys.size === 0 ? null : { why, keys: [...keys.values()], rows, isOfReferences: false };
-  }
-
-  /** Must be called with the feature level of each cluster map. */
-  follow(level: FeatureLevel): void {
-    this.#state.sumsHeads = hasFeature(level, "head_checksums");
   }
 
   /** Starts a round of the collector if one is due. Call regularly, after the log's recovery. */

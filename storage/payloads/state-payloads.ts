@@ -41,8 +41,6 @@ export interface CollectedRow extends LiveRow {
  */
 export class StatePayloads extends ResolvingDatabase {
   readonly appender: PayloadAppender;
-  /** Whether new stubs get `restCrc`. Release 0.3.0 would miss that their values are replaced. */
-  sumsHeads = false;
   readonly #origins: PayloadOrigins;
   readonly #latch = new WriteLatch();
   /**
@@ -126,7 +124,7 @@ export class StatePayloads extends ResolvingDatabase {
           if (now !== null) {
             const pointers = [{ ...extent, at: now.pointer.at }];
             // Checksum the bytes that the collector verified, not those that were just read again.
-            const restCrc = this.#crcOf(row.stub.rest);
+            const restCrc = crc32c(row.stub.rest);
             batch.put(row.key, encodeStub(row.key, { pointers, rest: now.stub.rest, restCrc }));
             putReference(batch, row.key, extent, row.bytes);
             // If damage loses this batch, the old reference shows that the row needs a lost file.
@@ -178,7 +176,7 @@ export class StatePayloads extends ResolvingDatabase {
         isAppended ||= origin === null;
         const extent = origin ?? this.appender.add(bytes);
         const pointers = [{ ...extent, at }];
-        batch.put(key, encodeStub(key, { pointers, rest, restCrc: this.#crcOf(rest) }));
+        batch.put(key, encodeStub(key, { pointers, rest, restCrc: crc32c(rest) }));
         putReference(batch, key, extent, bytes);
         return { ...extent, key };
       }),
@@ -197,10 +195,6 @@ export class StatePayloads extends ResolvingDatabase {
         }
       });
     });
-  }
-
-  #crcOf(rest: Uint8Array): number | undefined {
-    return this.sumsHeads ? crc32c(rest) : undefined;
   }
 
   /** Returns the place where the log has written these bytes, if a new row may point to it. */

@@ -14,7 +14,7 @@ export interface Stub {
   readonly pointers: readonly PayloadPointer[];
   /** All other bytes of the record. */
   readonly rest: Uint8Array;
-  /** The CRC32C of `rest`. Only rows have it, from the feature `head_checksums` on. */
+  /** The CRC32C of `rest`. Only rows have it, and a stored one may lack it. */
   readonly restCrc?: number | undefined;
 }
 

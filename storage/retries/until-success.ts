@@ -5,7 +5,7 @@ const suffix = "\nuntil success";
 
 /**
  * Returns a key under which a shard keeps only a success. So a request can try any number of
- * commands with it, of which at most one succeeds. Needs the feature `keyed_routes`.
+ * commands with it, of which at most one succeeds.
  */
 export function untilSuccess(idempotency: IdempotencyKey): IdempotencyKey {
   return { ...idempotency, key: idempotency.key + suffix };

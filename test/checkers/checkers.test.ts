@@ -29,13 +29,6 @@ describe("The check of locks", () => {
     assert.equal(checkLocks([grant, { ...grant, call: 3, return: 4 }], [], []).length, 1);
   });
 
-  test("allows the behaviour of the previous release at its feature level", () => {
-    const again = { ...grant, call: 3, return: 4 };
-    const wait = { lock: "l", owner: "a", isThere: true };
-    assert.deepEqual(checkLocks([grant, again], [], [wait], false), []);
-    assert.equal(checkLocks([grant, { ...again, owner: "b" }], [], [], false).length, 1);
-  });
-
   test("finds a client that is still in the queue after its wait has ended", () => {
     const wait = { lock: "l", owner: "a", isThere: false };
     assert.deepEqual(checkLocks([], [], [wait]), []);

@@ -43,19 +43,14 @@ export interface LostWait {
  * - an owner was still in the queue after its wait had ended.
  *
  * Tokens and revisions of one shard have a common order, so the second check needs no clock.
- *
- * @param hasClaims whether the cluster had the feature `lock_claims` from the start. Without this
- *   feature, an owner that acquires its lock again keeps its token, and an owner can stay in the
- *   queue after its wait has ended.
  */
 export function checkLocks(
   grants: readonly Grant[],
   writes: readonly FencedWrite[],
   lostWaits: readonly LostWait[],
-  hasClaims = true,
 ): readonly string[] {
   const wrong = lostWaits
-    .filter(({ isThere }) => isThere && hasClaims)
+    .filter(({ isThere }) => isThere)
     .map(({ lock, owner }) => `${owner} is still there after it has waited for ${lock} in vain`);
   const owners = new Map<string, string>();
   const tokens = new Map<string, Set<number>>();
@@ -64,7 +59,7 @@ export function checkLocks(
     const known = owners.get(key);
     owners.set(key, owner);
     tokens.set(lock, (tokens.get(lock) ?? new Set()).add(token));
-    if (known !== undefined && (hasClaims || known !== owner)) {
+    if (known !== undefined) {
       wrong.push(`${key} was given to ${known} and to ${owner}`);
     }
   }

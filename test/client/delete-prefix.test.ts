@@ -39,28 +39,25 @@ async function start(context: TestContext, keys: number, relay: Relay, config = 
 }
 
 test("no repetition of a request deletes keys that are written after the call", async (context) => {
-  for (const level of [5, 6, 7]) {
-    const sent: (() => Promise<Response>)[] = [];
-    const { server, direct, client, fill } = await start(context, 300, async (method, pass) => {
-      if (method === "GET") {
-        return pass();
-      }
-      sent.push(pass);
-      // The first attempt is held up, the second loses its answer, and the third finds a new value.
-      if (sent.length <= 2) {
-        return sent.length === 1 ? null : pass().then(() => null);
-      }
-      await (sent.length === 3 && direct.put("p/{t}0", "changed"));
+  const sent: (() => Promise<Response>)[] = [];
+  const { direct, client, fill } = await start(context, 300, async (method, pass) => {
+    if (method === "GET") {
       return pass();
-    });
-    server.service.featureLevel = level;
-    const keys = async () => (await Array.fromAsync(direct.list({ prefix: "p/" }))).length;
-    assert.equal(await client.deletePrefix("p/"), 300);
-    assert.equal(await keys(), 0);
-    await fill(310);
-    await Promise.all(sent.map((pass) => pass()));
-    assert.equal(await keys(), 310);
-  }
+    }
+    sent.push(pass);
+    // The first attempt is held up, the second loses its answer, and the third finds a new value.
+    if (sent.length <= 2) {
+      return sent.length === 1 ? null : pass().then(() => null);
+    }
+    await (sent.length === 3 && direct.put("p/{t}0", "changed"));
+    return pass();
+  });
+  const keys = async () => (await Array.fromAsync(direct.list({ prefix: "p/" }))).length;
+  assert.equal(await client.deletePrefix("p/"), 300);
+  assert.equal(await keys(), 0);
+  await fill(310);
+  await Promise.all(sent.map((pass) => pass()));
+  assert.equal(await keys(), 310);
 });
 
 test("deletePrefix fits its batches to the node, and takes a fence", async (context) => {

@@ -55,11 +55,3 @@ test("a drill stores nothing in the target, and its source stays open after a cr
   await source.cluster.ready(limits.settleMs);
   assert.ok(await source.put());
 });
-
-test("a standby whose nodes may store the record themselves is refused a drill", async (context) => {
-  const { url } = await startNode(context, ["--feature-level=7"]);
-  const flotilla = flotillaWith(await temporaryDirectory(context));
-  const { code, stderr } = await flotilla("promote", "--drill", `--endpoints=${url}`);
-  assert.equal(code, 1);
-  assert.match(stderr, /--drill needs feature level 8/);
-});

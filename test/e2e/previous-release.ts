@@ -16,20 +16,8 @@ export const previousRelease: Release = { commit: "074baaaf", featureLevel: 8 };
 /** The name of the previous release's files in test/releases/recorded. */
 export const previousRecording = "0.8.0";
 
-/** Release 0.6.0, which does not record the rules by which a part of a transaction was prepared. */
-export const releaseWithoutPreparedRules: Release = { commit: "b9f8ac64", featureLevel: 7 };
-
 /** Release 0.5.0, which can neither name the start of a job nor requeue a single one. */
 export const releaseWithoutJobStarts: Release = { commit: "56d4cbed", featureLevel: 6 };
-
-/** Release 0.4.0, which cannot run with lost keys. */
-export const releaseWithoutSalvage: Release = { commit: "4b5ac6a5", featureLevel: 5 };
-
-/** Release 0.3.0, whose machines run only one process. */
-export const releaseWithoutMachines: Release = { commit: "35b31dbc", featureLevel: 4 };
-
-/** Release 0.2.0, whose nodes report no findings. */
-export const releaseWithoutHealth: Release = { commit: "71e48ee9", featureLevel: 3 };
 
 /** Release 0.1.0, which has no transactions over shards, and whose ring never changes. */
 export const olderRelease: Release = { commit: "5aaf3e4c", featureLevel: 2 };

@@ -6,16 +6,13 @@ import { test } from "node:test";
 import { setDefaultCACertificates } from "node:tls";
 import type { ClusterBody } from "../../cluster/health/cluster-body.ts";
 import { freePorts } from "../../scripts/lib/free-ports.ts";
-import { LocalCluster } from "../../scripts/lib/local-cluster.ts";
 import { newCertificates } from "../support/certificates.ts";
 import { clusterSeenBy } from "../support/cluster-view.ts";
 import { flotillaWith } from "../support/command.ts";
 import { type Daemon, type Machine, newMachine, startDaemon } from "../support/daemon.ts";
 import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
-import { temporaryDirectory } from "../support/temporary.ts";
 import { Writers } from "../support/writers.ts";
-import { releaseWithoutMachines, unpackRelease } from "./previous-release.ts";
 import { type Host, newHost } from "./supervised-machine.ts";
 
 const options = { timeout: 4 * limits.jobMs, skip: process.platform !== "linux" };
@@ -154,38 +151,6 @@ test(
     const view = await clusterSeenBy(first.url());
     assert.equal(view.nodes.length, 9);
     assertOneVoterOnEachMachine(view);
-  },
-);
-
-test(
-  "beside the previous release, new processes wait for the upgrade",
-  options,
-  async (context) => {
-    const main = await unpackRelease(releaseWithoutMachines, await temporaryDirectory(context));
-    if (main === null) {
-      context.skip("this copy lacks the commit of the previous release");
-      return;
-    }
-    const machine = await newMachine(context);
-    const [old, host] = [await newHost(machine, "n1"), await newHost(machine, "n2")];
-    let mainFile: string | null = main;
-    const cluster = new LocalCluster({
-      ...{ nodes: 1, shards: 1, replicationFactor: null, dataDirectory: old.data, fresh: true },
-      basePort: Number(old.env.FLOTILLA_HTTP_PORT),
-      peerBasePort: Number(old.env.FLOTILLA_PEER_PORT),
-      mainFileOf: () => mainFile,
-    });
-    machine.cleanUps.push(() => cluster.stopAll());
-    await cluster.start();
-    const service = await host.start([`--join=${old.peer}`, "--processes=2"], { isManaged: true });
-    await service.notifies(/READY=1/);
-    await service.notifies(/1 of 2 serve; process 2: waiting for feature level 5/);
-    assert.match(service.output(), /new processes are waiting for feature level 5/);
-    assert.equal((await clusterSeenBy(old.url())).nodes.length, 2);
-    mainFile = null;
-    await cluster.restart("n1");
-    await host.ready(2);
-    assert.equal((await clusterSeenBy(host.url(2))).node_id, "n2.2");
   },
 );
 

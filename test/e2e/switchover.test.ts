@@ -22,12 +22,7 @@ import { root } from "../tiers.ts";
 const seed = Number(process.env["FLOTILLA_SWITCHOVER_SEED"] ?? 1);
 
 /** Starts two clusters with different shards, which share one target. */
-async function startPair(
-  context: TestContext,
-  nodes: number,
-  interval: string,
-  second: string[] = [],
-) {
+async function startPair(context: TestContext, nodes: number, interval: string) {
   const folder = await mkdtemp(join(tmpdir(), "flotilla-switchover-"));
   const target = join(folder, "backups");
   const flags = [
@@ -35,13 +30,13 @@ async function startPair(
     "--backup-continuous",
     `--backup-segment-interval=${interval}`,
   ];
-  const start = async (shards: number, own: string[] = []) => {
+  const start = async (shards: number) => {
     const port = await freePorts(nodes);
     const options = {
       nodes,
       shards,
       replicationFactor: nodes,
-      flags: [...flags, ...own],
+      flags,
       etcdBasePorts: { shop: port },
     };
     const started = await startCluster(context, options);
@@ -53,7 +48,7 @@ async function startPair(
     });
     return { ...started, client, etcd, url: started.urls[0] ?? "", all: started.urls.join() };
   };
-  const sides = await Promise.all([start(3), start(2, second)]);
+  const sides = await Promise.all([start(3), start(2)]);
   type Side = (typeof sides)[number];
   const run = flotillaWith(folder);
   const flotilla = async (expected: number, side: Side, ...words: string[]) => {
@@ -394,13 +389,6 @@ test("`promote` finishes a switchover with all claims", async (context) => {
   const job = jobs[0] ?? assert.fail();
   await standby.client.delete(job.name, { fence: job });
   assert.equal(await standby.client.get(job.name), null);
-});
-
-test("a switchover below feature level 7 is refused, because locks would stay behind", async (context) => {
-  const pair = await startPair(context, 1, "300ms", ["--feature-level=6"]);
-  const [source, standby] = pair.sides;
-  const said = await pair.flotilla(1, source, "switchover", `--to=${standby.all}`);
-  assert.match(said, /needs feature level 7/);
 });
 
 test("a switchover can be repeated after it has turned access control on", async (context) => {

@@ -8,33 +8,15 @@ import { Client, documentOf } from "../support/client.ts";
 import { startCluster, type TestCluster } from "../support/cluster.ts";
 import { clusterSeenBy, getJson, keyOfEachShard } from "../support/cluster-view.ts";
 import { eventually } from "../support/eventually.ts";
-import { isFullRun, limits, notInGate } from "../support/limits.ts";
+import { limits, notInGate } from "../support/limits.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import { bodyOf, reading, transact, valuesOf } from "../support/transactions.ts";
 import { Writers } from "../support/writers.ts";
-import {
-  olderRelease,
-  previousRelease,
-  type Release,
-  releaseWithoutHealth,
-  releaseWithoutJobStarts,
-  releaseWithoutPreparedRules,
-  unpackRelease,
-} from "./previous-release.ts";
+import { previousRelease, unpackRelease } from "./previous-release.ts";
 
-// The manual tells users of 0.5.0 to skip 0.6.0.
-const earlierReleases = isFullRun
-  ? [releaseWithoutPreparedRules, releaseWithoutJobStarts, releaseWithoutHealth]
-  : [];
-
-for (const release of [previousRelease, ...earlierReleases]) {
-  test(`a cluster of ${release.commit} is upgraded node by node while clients write, and a node can go back with its directory until the level rises`, (context) =>
-    upgradeAndReturn(context, release));
-}
-
-async function upgradeAndReturn(context: TestContext, old: Release): Promise<void> {
-  const { commit, featureLevel } = old;
-  const oldFile = await unpackRelease(old, await temporaryDirectory(context));
+test("a cluster of the previous release is upgraded node by node while clients write, and a node can go back with its directory until the level rises", async (context) => {
+  const { commit, featureLevel } = previousRelease;
+  const oldFile = await unpackRelease(previousRelease, await temporaryDirectory(context));
   const flags = oldFile === null ? [`--feature-level=${featureLevel}`] : [];
   context.diagnostic(`the old nodes run ${flags[0] ?? commit}`);
   let mainFile = oldFile;
@@ -86,45 +68,7 @@ async function upgradeAndReturn(context: TestContext, old: Release): Promise<voi
   }
   await cluster.ready(limits.settleMs);
   await transactThroughEach(urls, keys, count);
-}
-
-test(
-  "a cluster of 0.1.0 is upgraded node by node while clients write, and then runs transactions over all shards",
-  notInGate,
-  async (context) => {
-    const { commit, featureLevel } = olderRelease;
-    let mainFile = await unpackRelease(olderRelease, await temporaryDirectory(context));
-    // With this flag, a node sends the same messages as that release.
-    const flags = mainFile === null ? [`--feature-level=${featureLevel}`] : [];
-    context.diagnostic(`the old nodes run ${flags[0] ?? commit}`);
-    const options = { flags, shards: 4, mainFileOf: () => mainFile };
-    const started = await startCluster(context, options);
-    const { cluster, urls, directory } = started;
-    const keys = [...(await keyOfEachShard(urls[0] ?? "")).values()];
-    const writers = startWriters(context, urls);
-    flags.splice(0);
-    mainFile = null;
-    let count = 0;
-    for (const { id, url } of cluster.nodes) {
-      const { feature_level: level } = await clusterSeenBy(url);
-      assert.equal(level, featureLevel, `before the upgrade of ${id}`);
-      assert.equal(await recordedLevel(directory, id), featureLevel);
-      count = await countThroughEach(urls, keys, count);
-      if (id !== "n1") {
-        assert.match((await new Client(urls).send(0, "/metrics")).text, /route="\/v1\/combined"/);
-      }
-      for (const node of urls.keys()) {
-        const refused = await transact(new Client(urls), node, { success: increments(keys) });
-        assert.equal(documentOf(refused)["code"], "cross_shard", refused.text);
-      }
-      await cluster.stop(id);
-      await writers.restarts.start(cluster, id);
-    }
-    await untilNewestLevel(started);
-    await transactThroughEach(urls, keys, await countThroughEach(urls, keys, count));
-    await checkWriters(writers, urls);
-  },
-);
+});
 
 async function recordedLevel(directory: string, id: string): Promise<unknown> {
   const text = await readFile(join(directory, id, "flotilla.json"), "utf8");
@@ -219,7 +163,7 @@ test(
   "a node that goes back to the previous level with an empty directory gets all its replicas",
   notInGate,
   async (context) => {
-    const previous = "--feature-level=2";
+    const previous = `--feature-level=${previousRelease.featureLevel}`;
     const flags = [previous];
     const { cluster, urls, directory } = await startCluster(context, { flags, shards: 4 });
     const url = `${urls[2]}/v1/kv/kept`;

@@ -230,10 +230,6 @@ const cases: Record<string, [Scene, string, RegExp?, RegExp?]> = {
     "warning process_missing",
     /not joined the cluster: n2\.2\./,
   ],
-  "a new process that waits for the upgrade": [
-    { facts: { newProcesses: ["n2.2"] }, cluster: () => ({ feature_level: 4 }) },
-    "healthy upgrade_unfinished",
-  ],
   "a banned node whose directory holds another process": [
     { ...recovered, ids: ["n1", "n2", "n2.2"], down: ["n2"], nodes: { n2: banned } },
     "warning node_unreachable replicas_missing",

@@ -4,14 +4,12 @@ import { rm, stat, truncate, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { after, before, describe, test, type TestContext } from "node:test";
 import { type Browser, chromium } from "playwright-core";
-import { Flotilla } from "../../client/index.ts";
-import { newestFeatureLevel } from "../../cluster/feature-level.ts";
+import { lowestServedLevel } from "../../cluster/feature-level.ts";
 import { readBackup } from "../../storage/backup/read.ts";
 import { RecordWriter } from "../../storage/backup/records/records.ts";
 import { openTarget } from "../../storage/backup/targets/open-target.ts";
-import { olderRelease, releaseWithoutHealth, unpackRelease } from "../e2e/previous-release.ts";
+import { olderRelease, unpackRelease } from "../e2e/previous-release.ts";
 import { whyNoProgram } from "../ops/support/debian-program.ts";
-import { lookWhileCalm } from "../support/calm.ts";
 import { clusterSeenBy } from "../support/cluster-view.ts";
 import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
@@ -331,43 +329,14 @@ describe(
       return { stage, upgrade };
     }
 
-    test("nodes of 0.2.0", async (context) => {
-      const { stage, upgrade } = (await openRelease(context, releaseWithoutHealth, 3)) ?? {};
-      if (stage && upgrade) {
-        await using client = new Flotilla({ endpoints: [stage.node("n1").url] });
-        await assert.rejects(client.cluster.health(), { code: "upgrade_pending" });
-        await stage.do("status --wait healthy");
-        await stage.cluster.kill("n1");
-        const { code, out } = await lookWhileCalm(
-          stage.started,
-          stage.node("n2").url,
-          () => Promise.all(["n2", "n3"].map((id) => untilLost(stage.node(id).url, "n1"))),
-          () => stage.run("status", "n2"),
-        );
-        assert.deepEqual(
-          [code, out.match(/(?<=\[)\w+/g)?.join(" ")],
-          [1, `${oneAway} upgrade_unfinished backup_missing`],
-        );
-        await upgrade("n1");
-        await stage.compare("upgrade_unfinished backup_missing", 0);
-        const { unreported } = await stage.during("upgrade_unfinished backup_missing", () =>
-          client.cluster.health(),
-        );
-        assert.deepEqual(unreported, ["n2", "n3"]);
-        await Promise.all([upgrade("n2"), upgrade("n3")]);
-        await stage.until("backup_missing");
-      }
-    });
-
     test("an upgrade reports the conversion and the new feature level", async (context) => {
       const { stage, upgrade } = (await openRelease(context, olderRelease, 1)) ?? {};
       if (stage && upgrade) {
-        assert.match(await stage.do("status"), /held back by n1 \(level 2\)/);
         await upgrade("n1");
         await stage.cluster.ready(limits.settleMs);
         await stage.reports(/directory_converted/, /converted the data directory/);
         await stage.reports(
-          new RegExp(`feature_level_raised.*from 2 to ${newestFeatureLevel}`),
+          new RegExp(`feature_level_raised.*from 2 to ${lowestServedLevel}`),
           /feature level has risen/,
         );
       }

@@ -6,47 +6,15 @@ import { join } from "node:path";
 import { test } from "node:test";
 import { Flotilla } from "../../client/index.ts";
 import { previousRecording, previousRelease, unpackRelease } from "../e2e/previous-release.ts";
-import { limits } from "../support/limits.ts";
+import { freePorts } from "../support/cluster.ts";
+import { limits, notInGate } from "../support/limits.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
-import { Checkout } from "./checkout.ts";
-import { send, unpack, type RecordedDirectory, type RecordedProbe } from "./directory.ts";
+import { Checkout, killDuringStart } from "./checkout.ts";
+import { unpack, type RecordedDirectory, type RecordedProbe } from "./directory.ts";
+import { checkProbes } from "./probes.ts";
 
 const recorded = join(import.meta.dirname, "recorded");
 const checkout = new Checkout(join(import.meta.dirname, "../.."));
-
-/** The revision of a namespace, which rises at each start from feature level 7 on. */
-const namespaceRevision = /\.(header|namespaces)\.revision$/;
-/** Only a recording of level 7 has a revision of a namespace that is this high. */
-const risenRevisionMin = 1e13;
-
-/** Returns the members of `now` that `before` also has, in the form that they had then. */
-function asBefore(now: unknown, before: unknown, isAfterWrite: boolean, path = ""): unknown {
-  const name = path.slice(path.lastIndexOf(".") + 1);
-  if (Array.isArray(now) && Array.isArray(before)) {
-    return now.map((each, at) => asBefore(each, before[at], isAfterWrite, path));
-  }
-  if (typeof now === "object" && now !== null && typeof before === "object" && before !== null) {
-    const members = new Map(Object.entries(now));
-    return Object.fromEntries(
-      Object.entries(before).map(([each, old]) => [
-        each,
-        asBefore(members.get(each), old, isAfterWrite, `${path}.${each}`),
-      ]),
-    );
-  }
-  if (isAfterWrite && /revision|token/.test(name) && typeof now === "string") {
-    return before;
-  }
-  const mayRise = namespaceRevision.test(path) && Number(before) >= risenRevisionMin;
-  if (mayRise && Number(now) > Number(before)) {
-    return before;
-  }
-  if (name === "expires_in_ms" && typeof now === "number" && typeof before === "number") {
-    return Math.abs(now - before) < 600_000 ? before : now;
-  }
-  // In release 200dab47, a version was a number.
-  return name === "version" && typeof before === "number" ? Number(now) : now;
-}
 
 /** Writes the recorded directory of a release into `data`, and returns its probes. */
 async function unpackRecorded(release: string, data: string): Promise<readonly RecordedProbe[]> {
@@ -70,13 +38,6 @@ function withCurrentNames(probe: RecordedProbe): readonly RecordedProbe[] {
   return [{ ...probe, answer: { ...probe.answer, body: { items: locks, ...others } } }];
 }
 
-async function checkProbes(url: string, probes: readonly RecordedProbe[]): Promise<void> {
-  for (const { request, answer, isAfterWrite } of probes) {
-    const now = await send(url, request);
-    assert.deepEqual({ request, answer: asBefore(now, answer, isAfterWrite) }, { request, answer });
-  }
-}
-
 for (const file of readdirSync(recorded).filter((name) => name.endsWith(".directory.json"))) {
   const release = file.replace(".directory.json", "");
   test(
@@ -85,6 +46,18 @@ for (const file of readdirSync(recorded).filter((name) => name.endsWith(".direct
     async (context) => {
       const data = await temporaryDirectory(context);
       const probes = await unpackRecorded(release, data);
+      await checkout.run(data, (url) => checkProbes(url, probes));
+    },
+  );
+
+  test(
+    `a data directory of ${release} stays whole if its first start is killed`,
+    release === "5aaf3e4c" ? {} : notInGate,
+    async (context) => {
+      const data = await temporaryDirectory(context);
+      const probes = await unpackRecorded(release, data);
+      const port = await freePorts(3);
+      await killDuringStart(data, () => [checkout.start(data, port)]);
       await checkout.run(data, (url) => checkProbes(url, probes));
     },
   );

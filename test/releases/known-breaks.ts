@@ -27,4 +27,8 @@ export const knownBreaks: readonly KnownBreak[] = [
     /^settings: (--|FLOTILLA_)(watchers.max|watch.(buffer|history).(bytes|events)) is gone/i,
     /^settings: (--|FLOTILLA_)(inflight|log.retained|peer.queue|row.cache|uncommitted).bytes/i,
   ].map((difference) => ({ difference, changelog: "A deprecated flag of memory" })),
+  {
+    difference: /^settings: (--feature-level|FLOTILLA_FEATURE_LEVEL)/,
+    changelog: "`--feature-level` below 8",
+  },
 ];

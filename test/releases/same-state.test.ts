@@ -1,18 +1,12 @@
 // At feature level 6, replicas of this version and of release 0.5.0 must reach the same state.
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { Ring } from "../../cluster/sharding/ring.ts";
 import { Revision } from "../../cluster/types.ts";
-import { RestoreBatches } from "../../server/control/restore/batches.ts";
-import type { SizeLimits } from "../../server/data/keyspace/limits.ts";
-import type { RoutingTable } from "../../server/routing/retry-loop.ts";
 import { encodeCommandEnvelope } from "../../storage/commands/command-codec.ts";
-import { featureOf } from "../../storage/commands/command-table.ts";
-import type { Command, CommandResult } from "../../storage/commands/commands.ts";
+import type { Command } from "../../storage/commands/commands.ts";
 import { encodeEntryPayload } from "../../storage/commands/entry-payload.ts";
-import { newJob, type QueueJobState } from "../../storage/commands/job-state.ts";
-import { decodeOutcome, encodeOutcome } from "../../storage/commands/outcome-codec.ts";
-import { found } from "../support/maps.ts";
+import { newJob } from "../../storage/commands/job-state.ts";
+import { decodeOutcome } from "../../storage/commands/outcome-codec.ts";
 import { bytes, make, plain, ShardHarness } from "../support/shard-harness.ts";
 
 const key = bytes("q/1");
@@ -52,54 +46,4 @@ test("a restore replaces a key that differs only in an empty state, as in releas
   const result = apply(harness, { type: "restore_load", ...terms, keys });
   assert.partialDeepStrictEqual(result, { written: 1 });
   assert.equal(harness.machine.digest, "beef113e16df2694");
-});
-
-test("a put with a delay of 0 waits for level 7, because release 0.5.0 would store its state", () => {
-  assert.equal(featureOf(make.put("q/1", "job", { job: newJob })), "job_starts");
-  assert.equal(featureOf(make.put("q/1", "job", { job: { ...newJob, delayMs: 1 } })), "job_states");
-});
-
-test("a restore stores no answer that release 0.5.0 could not replay, until level 7", () => {
-  const revision = Revision(1);
-  const ring = new Ring(found({ shardCount: 1 }));
-  const load = (result: CommandResult, featureLevel: number): number => {
-    const outcome = encodeOutcome({ result, revision, replayed: false, isAbridged: false });
-    const names = { name: new Uint8Array(16), resource: key, client: "", fingerprint: "" };
-    const records = [{ type: "answer", ...names, outcome } as const];
-    const table = { featureLevel, ring } as RoutingTable;
-    return new RestoreBatches(records, table, {} as SizeLimits, 1, () => true).byShard.size;
-  };
-  const resultsWith = (job: QueueJobState): CommandResult[] => {
-    const facts = { createRevision: revision, modRevision: revision, version: 1, ttlMs: null };
-    const record = { ...facts, value: bytes("job"), contentType: "", job };
-    const put = { type: "put", created: false, version: 2, previous: record } as const;
-    const deletion = { type: "delete", deleted: true, previous: record } as const;
-    const get = { type: "get", record } as const;
-    return [
-      { ...put, revision, ttlMs: null },
-      { ...deletion, revision },
-      { type: "taken", token: revision, ttlMs: 1000, record },
-      { type: "failed", job, createRevision: revision },
-      ...[put, deletion, get].map((each): CommandResult => ({
-        type: "transaction",
-        succeeded: true,
-        revision,
-        results: [each],
-      })),
-    ];
-  };
-  const newer: CommandResult[] = [
-    { type: "expires_first" },
-    { type: "no_dead_letter" },
-    { type: "take_apart", isLast: false },
-    ...resultsWith({ ...newJob, isSuspect: true }),
-    ...resultsWith({ ...newJob, delayMs: 1, atMs: 1 }),
-  ];
-  for (const result of newer) {
-    assert.throws(() => load(result, 6), { code: "upgrade_pending" }, result.type);
-    assert.equal(load(result, 7), 1);
-  }
-  for (const result of resultsWith({ ...newJob, attempts: 1 })) {
-    assert.equal(load(result, 6), 1);
-  }
 });

@@ -54,14 +54,11 @@ async function start(context: TestContext, withData: boolean) {
 
 describe("the audit log", () => {
   test("lacks commands that no shard can apply, whatever the rights are", async (context) => {
-    const { entries, request, server } = await start(context, true);
+    const { entries, request } = await start(context, true);
     const compare = [..."abcdefgh"].map((key) => ({ key, target: "exists" }));
-    server.service.featureLevel = 1;
     for (const user of ["root", "ann"]) {
       const spread = await request(user, "POST", "/v1/txn", JSON.stringify({ compare }));
       assert.equal(spread.json<{ code: string }>().code, "cross_shard", user);
-      const early = await request(user, "PUT", "/v1/ttl-groups/g?ttl=1s");
-      assert.equal(early.json<{ code: string }>().code, "upgrade_pending", user);
     }
     assert.deepEqual(entries(), []);
   });

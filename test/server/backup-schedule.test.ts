@@ -344,6 +344,7 @@ test("a node with a new disk takes the backup that it learns of late for an old 
   const core = {
     ...{ env, replicas, meta: Object.assign(node, { map: null }), leaderOf: () => "n1" },
     ...{ localReads: { keepsUp: () => node.isCurrent }, archiver: { status: () => null } },
+    router: { awaitsLevel: false },
   };
   const monitor = backupMonitorOf(core as never, null);
   for (; node.nowMs < 3000; node.nowMs += 100) {

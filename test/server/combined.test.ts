@@ -4,6 +4,7 @@ import { connect } from "node:net";
 import { describe, test, type TestContext } from "node:test";
 import { AnswerReader, type PartAnswer } from "../../client/connection/combining/frames.ts";
 import { decodeUtf8 } from "../../client/base/values.ts";
+import { ServiceError } from "../../server/base/api/errors.ts";
 import type { Config } from "../../server/base/config/config.ts";
 import type { FinishedRequest } from "../../server/telemetry/request-observer.ts";
 import { eventually } from "../support/eventually.ts";
@@ -47,9 +48,13 @@ describe("a combined request", () => {
     const { server, send, reported } = await start(context, { valueBytesMax: 1024 });
     await send(part("PUT", "/v1/kv/a", { "content-type": "text/é" }, "ä\n"));
     reported.length = 0;
-    // At this level, each write is a command of its own.
-    server.service.featureLevel = 2;
-    server.service.intercept = (_context, { type }) => assert.notEqual(type, "touch");
+    server.service.intercept = (_context, { type }) => {
+      // After this refusal, each write is a command of its own.
+      if (type === "batch") {
+        throw new ServiceError("overloaded", "planted");
+      }
+      assert.notEqual(type, "touch");
+    };
     const answers = await send(
       part("GET", "/v1/kv?key64=YQ"),
       part("GET", "/v1/kv/none"),

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { ServiceError } from "../../server/base/api/errors.ts";
-import { decodeChoice, FreeKeys, withFurtherKeys } from "../../server/routing/free-keys.ts";
+import { decodeChoice, FreeKeys } from "../../server/routing/free-keys.ts";
 import { DamagedRead } from "../../storage/disk/lost-ranges.ts";
 import { bytes, make, shard, ShardHarness } from "../support/shard-harness.ts";
 
@@ -92,13 +92,6 @@ test("a leader needs a quorum for the order of a tag, and to say that no key is 
     hasQuorum = false;
     assert.deepEqual([await found(), await found()], expected);
   }
-});
-
-test("a taker asks a leader of an earlier release for each further key", async () => {
-  const answers = [[bytes("q/3")], [bytes("q/2")], []];
-  const ask = async () => answers.shift() ?? Promise.reject(new Error("no leader"));
-  const keys = await withFurtherKeys(bytes("\x01q/1"), 5, ask);
-  assert.deepEqual(keys.map(textOf), ["q/1", "q/2", "q/3"]);
 });
 
 test("a key that is not claimed in time is chosen again, and a rewritten key at once", async () => {

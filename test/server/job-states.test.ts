@@ -2,7 +2,6 @@ import assert from "node:assert/strict";
 import { afterEach, beforeEach, describe, test } from "node:test";
 import { Revision } from "../../cluster/types.ts";
 import { QueueService } from "../../server/data/queues/queues.ts";
-import { MemoryService } from "./memory-service.ts";
 import { startServer, type TestServer } from "./support.ts";
 
 type Answer = Record<string, unknown>;
@@ -187,23 +186,6 @@ describe("Retries, delays and dead letters over HTTP", () => {
     }
   });
 
-  test("below level 7, the members that it adds are refused", async () => {
-    const old = await startServer(
-      {},
-      { service: Object.assign(await MemoryService.create(), { featureLevel: 6 }) },
-    );
-    await server.close();
-    server = old;
-    const at = new Date(Date.now() + 3_600_000).toISOString();
-    assert.equal((await send(`PUT /v1/queues/q/?at=${at}`))["code"], "upgrade_pending");
-    await send("PUT /v1/kv/{q}/1?ttl=1h", "job");
-    const job = await take();
-    for (const body of [{ final: true }, { delay: "1s" }, { at }]) {
-      assert.equal((await report(job, body))["code"], "bad_request");
-    }
-    assert.equal((await fail(job))["state"], "delayed");
-  });
-
   test("the jobs of a dead worker return one by one, on all shards and however late", async () => {
     const names = Array.from({ length: 8 }, (_, at) => `mail/${at}`);
     assert.ok(new Set(names.map((name) => server.service.shardOf(Buffer.from(name)))).size > 1);
@@ -304,10 +286,6 @@ describe("Retries, delays and dead letters over HTTP", () => {
       "PUT /v1/queues/q?at=2001-01-01T00:00:00Z",
     ]) {
       assert.equal((await send(line))["status"], 400, line);
-    }
-    server.service.featureLevel = 5;
-    for (const line of ["POST /v1/queues/q/?backoff=1s", "PUT /v1/kv/q/1?delay=1s"]) {
-      assert.equal((await send(line))["code"], "upgrade_pending", line);
     }
   });
 });

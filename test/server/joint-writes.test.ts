@@ -63,17 +63,6 @@ describe("independent writes", () => {
     assert.deepEqual(sent, [5]);
   });
 
-  test("are recognised when they were first sent at the previous level", async (context) => {
-    const { server, sent, run } = await start(context);
-    const count = make.increment("n", 1n);
-    server.service.featureLevel = 2;
-    assert.deepEqual(await run([count, count], ["a", "b"]), ["update", "update"]);
-    server.service.featureLevel = 3;
-    const results = await run([count, count, count], ["b", "c", "c"]);
-    assert.deepEqual(results, ["update again", "update", "update again"]);
-    assert.deepEqual(sent, [1, 1, 3]);
-  });
-
   test("keep their order around a large write, and form commands of limited size", async (context) => {
     const { sent, run } = await start(context);
     const put = (bytes: number) => make.put("a", "x".repeat(bytes));

@@ -112,14 +112,7 @@ describe("the keyspace applies its rules without HTTP", () => {
     await assert.rejects(server.keyspace.query(query, linearizable, server.call()), crossShard);
   });
 
-  test("a command waits for the feature that it needs", async (context) => {
-    const { featureLevel } = server.service;
-    context.after(() => (server.service.featureLevel = featureLevel));
-    server.service.featureLevel = 1;
-    await execute(make.put("a", "v"));
-    const keep = { type: "group_keep", group: bytes("g"), ttlMs: 1000 } as const;
-    await assert.rejects(execute(keep), { code: "upgrade_pending" });
-    // An acknowledgement does nothing at this level, but its key must be valid.
+  test("an acknowledgement needs a valid key", async () => {
     await server.keyspace.acknowledge(bytes("a"), "i", server.call());
     await assert.rejects(server.keyspace.acknowledge(bytes(""), "i", server.call()), {
       code: "bad_key",

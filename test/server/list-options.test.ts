@@ -153,7 +153,7 @@ test(`long lists agree as pages, as lines and through the client (seed ${seed})`
   }
 });
 
-test("a count is bounded, refuses cursors of reverse lists, and waits for the upgrade", async (context) => {
+test("a count is bounded, and refuses cursors of reverse lists", async (context) => {
   const server = await startServer();
   context.after(() => server.close());
   for (let at = 0; at < 60; at++) {
@@ -169,10 +169,6 @@ test("a count is bounded, refuses cursors of reverse lists, and waits for the up
   const reversed = (await ask(server, { reverse: "true", limit: "1" })).json<Page>();
   assert.equal(await codeOf({ count: "true", cursor: reversed.next_cursor ?? "" }), "bad_cursor");
   assert.equal(await codeOf({ reverse: "true", cursor: counted.next_cursor ?? "" }), "bad_cursor");
-
-  server.service.featureLevel = 5;
-  assert.equal(await codeOf({ reverse: "true" }), "upgrade_pending");
-  assert.equal(await codeOf({ count: "true" }), "upgrade_pending");
 });
 
 test("a view of the client lists backwards, and adds up a count of several pages", async (context) => {

@@ -8,7 +8,7 @@ import { LoadHistory } from "../../server/telemetry/load-history.ts";
 import { SharedEvents } from "../../server/telemetry/shared-events.ts";
 import { startServer } from "./support.ts";
 
-const [n1, n2, silent, older] = [NodeId("n1"), NodeId("n2"), NodeId("n3"), NodeId("n4")];
+const [n1, n2, silent, absent] = [NodeId("n1"), NodeId("n2"), NodeId("n3"), NodeId("n4")];
 
 /** Connects n1 and n2, whose clocks differ by a day. Each reads once in every second. */
 function network() {
@@ -34,8 +34,8 @@ function network() {
     return {
       nodeId,
       peers,
-      members: () => [n1, n2, silent, older],
-      levelOf: (node: NodeId) => (node === older ? (4 as const) : (5 as const)),
+      members: () => [n1, n2, silent, absent],
+      isConnected: (node: NodeId) => node !== absent,
       clock: () => time.nowMs + (nodeId === n2 ? 86_400_000 : 0),
       work: () => ({ reads: { buckets: [time.nowMs / 1000] }, writes: { buckets: [0] } }),
     };
@@ -52,8 +52,8 @@ test("nodes keep one hour without any traffic, and tell it by its age", async ()
   }
   assert.equal(asked.length, 0);
   const [history] = await Promise.all([own.all(), own.all()]);
-  assert.deepEqual(asked, [n2, silent], "callers share a round, which spares the older node");
-  assert.deepEqual([history.get(silent), history.get(older)], [null, null]);
+  assert.deepEqual(asked, [n2, silent], "callers share a round, which spares the absent node");
+  assert.deepEqual([history.get(silent), history.get(absent)], [null, null]);
   assert.deepEqual(history.get(n2), history.get(n1));
   assert.equal(history.get(n2)?.length, 360);
   const work = { reads: { buckets: [10] }, writes: { buckets: [0] } };

@@ -19,8 +19,8 @@ test("a load survives its encoding, and malformed bytes are refused", () => {
   }
 });
 
-test("all nodes are asked at once, and silent or older ones have no load", async () => {
-  const [own, other, silent, older] = [NodeId("n1"), NodeId("n2"), NodeId("n3"), NodeId("n4")];
+test("all nodes are asked at once, and silent or away ones have no load", async () => {
+  const [own, other, silent, away] = [NodeId("n1"), NodeId("n2"), NodeId("n3"), NodeId("n4")];
   const asked: NodeId[] = [];
   let nowMs = 0;
   const call = (to: NodeId, { kind }: ForwardCall): Promise<ForwardOutcome> => {
@@ -40,15 +40,15 @@ test("all nodes are asked at once, and silent or older ones have no load", async
     nodeId: own,
     peers: new PeerCalls({ call }),
     own: () => idleLoad,
-    members: () => [own, other, silent, older],
-    featureLevelOf: (node) => (node === older ? 1 : 2),
+    members: () => [own, other, silent, away],
+    isConnected: (node) => node !== away,
     clock: () => nowMs,
   });
   const answer = await loads.all();
   assert.deepEqual(asked, [other, silent]);
   assert.deepEqual(answer.get(own), idleLoad);
   assert.equal(answer.get(other)?.memoryBytes, 7);
-  assert.deepEqual([answer.get(silent), answer.get(older)], [null, null]);
+  assert.deepEqual([answer.get(silent), answer.get(away)], [null, null]);
   await loads.all();
   assert.equal(asked.length, 2, "callers at the same time share one answer");
   nowMs = 1000;

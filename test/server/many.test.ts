@@ -1,6 +1,5 @@
 import assert from "node:assert/strict";
 import { after, before, describe, test } from "node:test";
-import { firstFeatureLevel, newestFeatureLevel } from "../../cluster/feature-level.ts";
 import { ServiceError } from "../../server/base/api/errors.ts";
 import { writeCursor } from "../../server/protocols/http/forms/cursor.ts";
 import { parseSession } from "../../server/protocols/http/forms/session-token.ts";
@@ -327,13 +326,6 @@ describe("several keys in one request", () => {
     assert.equal(missing?.["code"], "precondition_failed");
     const [again] = await batch([{ op: "increment", key: "hits" }]);
     assert.deepEqual([again?.["status"], again?.["value"]], [200, "42"]);
-  });
-
-  test("a transaction that counts is refused while older nodes run", async () => {
-    server.service.featureLevel = firstFeatureLevel;
-    const refused = await txn({ success: [{ op: "increment", key: "{n}old" }] });
-    server.service.featureLevel = newestFeatureLevel;
-    assert.deepEqual([refused["code"], refused["applied"]], ["upgrade_pending", "no"]);
   });
 
   test("a failed precondition in the branch that runs fails the whole transaction", async () => {

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { mkdir, readFile, writeFile } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { test } from "node:test";
-import { firstFeatureLevel } from "../../cluster/feature-level.ts";
+import { firstFeatureLevel, lowestServedLevel } from "../../cluster/feature-level.ts";
 import { NodeId } from "../../cluster/types.ts";
 import { DataDirectory } from "../../storage/directory/data-directory.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
@@ -33,7 +33,7 @@ test("a data directory of the first release is opened with all its keys", async 
     await groups.multiRaft.stop();
     await directory.close();
   });
-  assert.equal(directory.identity.featureLevel, firstFeatureLevel);
+  assert.equal(directory.identity.featureLevel, lowestServedLevel);
   await lone.tick(100);
   assert.deepEqual(lone.fatal, []);
   assert.equal(groups.metaMachine?.map?.featureLevel, firstFeatureLevel);

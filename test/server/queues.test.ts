@@ -1,6 +1,5 @@
 import assert from "node:assert/strict";
 import { afterEach, beforeEach, describe, test } from "node:test";
-import { firstFeatureLevel } from "../../cluster/feature-level.ts";
 import { wakes } from "../support/settled.ts";
 import { startServer, type TestServer } from "./support.ts";
 
@@ -220,7 +219,7 @@ describe("Queues over HTTP", () => {
     assert.deepEqual(new Set(jobs.map((job) => job.json<Job>().key)), new Set(keys));
   });
 
-  test("malformed requests are refused, and all while older nodes run", async () => {
+  test("malformed requests are refused", async () => {
     assert.equal((await take("", "")).json()["code"], "bad_key");
     assert.equal((await take("ttl=0s")).statusCode, 400);
     const url = "/v1/queues/jobs/1";
@@ -228,7 +227,5 @@ describe("Queues over HTTP", () => {
       (await server.request({ method: "DELETE", url: `${url}?token=a` })).statusCode,
       400,
     );
-    server.service.featureLevel = firstFeatureLevel;
-    assert.equal((await take()).json()["code"], "upgrade_pending");
   });
 });

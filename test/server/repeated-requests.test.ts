@@ -1,6 +1,5 @@
 import assert from "node:assert/strict";
 import { afterEach, beforeEach, describe, test } from "node:test";
-import { firstFeatureLevel } from "../../cluster/feature-level.ts";
 import { ServiceError } from "../../server/base/api/errors.ts";
 import { startServer, type TestServer } from "./support.ts";
 
@@ -126,14 +125,5 @@ describe("A request on a prefix with an Idempotency-Key", () => {
     await put(names[0] ?? "");
     assert.deepEqual((await remove()).json(), { deleted_keys: 70, more: false });
     assert.deepEqual(await keys(), [names[0]]);
-  });
-
-  test("still deletes before the upgrade is complete, but adds no job", async () => {
-    await put("q/1");
-    server.service.featureLevel = firstFeatureLevel;
-    assert.equal((await send("DELETE", "/v1/kv?prefix=q/", "a")).json().deleted_keys, 1);
-    assert.equal((await send("PUT", "/v1/queues/q/", "b", "job")).json().code, "upgrade_pending");
-    const named = await send("PUT", "/v1/queues/q/?name_only=true", "b", "name");
-    assert.deepEqual([named.json(), await keys()], [{ key: "q/name" }, []]);
   });
 });

@@ -131,16 +131,6 @@ describe("A repeated request", () => {
       send(`PATCH /v1/queues/{q}mail/1?token=${token}`, "k", { delay });
     assert.deepEqual([(await fail("1m")).statusCode, (await fail("1h")).statusCode], [200, 422]);
   });
-
-  test("is applied again below level 7, where no shard gets its key", async () => {
-    server.service.featureLevel = 6;
-    for (let round = 0; round < 2; round++) {
-      await put("failed/1");
-      assert.equal((await requeue()).json().moved, 1);
-      assert.equal((await send("PUT /v1/ttl-groups/g?ttl=1h", "k")).statusCode, 201);
-      assert.equal((await send("DELETE /v1/ttl-groups/g", "k")).json().deleted, true);
-    }
-  });
 });
 
 describe("A digest of the body", () => {

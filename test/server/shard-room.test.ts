@@ -8,7 +8,6 @@ import { lackOfDiskSpace } from "../../server/control/reconfiguration/shards/dis
 import { spaceLimits } from "../../storage/directory/disk-space.ts";
 import { idleLoad } from "../support/loads.ts";
 import { finish, found } from "../support/maps.ts";
-import { memoryOperations } from "./memory-operations.ts";
 
 const GiB = 2 ** 30;
 
@@ -64,12 +63,4 @@ test("the only shard stays", () => {
     () => reconfigurationFor(found({ shardCount: 1 }), [], removal),
     /is the last shard,/,
   );
-});
-
-test("shards do not change while a node may run an older release", async () => {
-  const refused = memoryOperations(found({ featureLevel: 2 })).reshape(
-    { type: "resize", factor: 1 },
-    0,
-  );
-  await assert.rejects(refused, { code: "upgrade_pending" });
 });

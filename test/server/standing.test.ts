@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { firstFeatureLevel, newestFeatureLevel } from "../../cluster/feature-level.ts";
+import { lowestServedLevel, newestFeatureLevel } from "../../cluster/feature-level.ts";
 import type { Hello, HelloResponse } from "../../cluster/multiraft/interfaces/transport.ts";
 import { NodeId } from "../../cluster/types.ts";
 import { systemTimers } from "../../server/base/runtime/timers.ts";
@@ -90,8 +90,8 @@ test("a node stops when a newer map records another instance, or none", () => {
 
 test("a node that does not support the cluster's feature level stops, and peers refuse it", () => {
   const raised = change(founded, { type: "raiseFeatureLevel", featureLevel: newestFeatureLevel });
-  const old = hello(n2, { featureLevel: firstFeatureLevel });
-  const reason = /feature level 9, but n2 supports only level 1: start n2 with the same release/;
+  const old = hello(n2, { featureLevel: lowestServedLevel });
+  const reason = /feature level 9, but n2 supports only level 8: start n2 with the same release/;
   assert.match(objectionTo(old, raised) ?? "", reason);
   assert.match(reasonToStopInMap(old, 0, raised)?.message ?? "", reason);
   // The peers refuse this node, so it never receives the new map. It learns the feature level from
@@ -108,6 +108,25 @@ test("a node that does not support the cluster's feature level stops, and peers 
   assert.match(reasonToStop(view, [member(n1, record)])?.message ?? "", reason);
   assert.equal(objectionTo(old, founded), null);
   assert.equal(reasonToStopInMap(hello(n2), 0, raised), null);
+});
+
+test("a peer below the served level is refused, even if the map has its level", () => {
+  const older = hello(n2, { featureLevel: lowestServedLevel - 1 });
+  for (const known of [null, { ...founded, featureLevel: older.featureLevel }]) {
+    assert.match(objectionTo(older, known) ?? "", /stop all nodes .*, or first upgrade .* 0\.8\.0/);
+  }
+});
+
+test("any node raises a lower level before anything else, and asks no peer", () => {
+  const proposed = [];
+  new MapUpdater({
+    meta: { propose: ({ change }) => new Promise(() => proposed.push(change)) },
+    map: () => ({ ...founded, featureLevel: lowestServedLevel - 1 }),
+    leadsMeta: () => false,
+    log: { info: () => {} },
+    clock: () => 0,
+  }).check();
+  assert.deepEqual(proposed, [{ type: "raiseFeatureLevel", featureLevel: lowestServedLevel }]);
 });
 
 test("a node stops if its peers belong to another cluster, unless they are a minority", () => {
@@ -194,20 +213,4 @@ test("a further process keeps its id from new nodes, and its machine if it names
   const own = () => ({ ...further, machine: undefined, peerAddress: "moved:1" });
   new MapUpdater({ meta, map: () => pair, own, leadsMeta: () => false, clock: () => 0 }).check();
   assert.partialDeepStrictEqual(proposed, [{ id: "n2" }, { id: "n1.2", machine: "n1" }]);
-});
-
-test("a leader raises the feature level although the map refuses its new address until then", () => {
-  const [first, second] = founded.nodes;
-  const proposed = [];
-  const status = { featureLevel: newestFeatureLevel };
-  new MapUpdater({
-    meta: { propose: (command) => new Promise(() => proposed.push(command.change.type)) },
-    map: () => founded,
-    own: () => ({ ...first, peerAddress: second.peerAddress }),
-    leadsMeta: () => true,
-    ownLevel: newestFeatureLevel,
-    peers: () => new Map(founded.nodes.map(({ id }) => [id, status])),
-    clock: () => 0,
-  }).check();
-  assert.deepEqual(proposed, ["raiseFeatureLevel"]);
 });

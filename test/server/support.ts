@@ -78,7 +78,7 @@ function partsOf(
   return {
     ...shared,
     router: service,
-    // As below feature level 3, each command has one shard. test/e2e and test/sim cover the others.
+    // Each command has one shard. test/e2e and test/sim cover the others.
     coordinate: () => null,
     watches: service,
     clusterId: () => "c1a5".repeat(8),

@@ -1,6 +1,5 @@
 import assert from "node:assert/strict";
 import { after, before, describe, test } from "node:test";
-import { firstFeatureLevel, newestFeatureLevel } from "../../cluster/feature-level.ts";
 import { itemText } from "../../server/protocols/http/forms/json-values.ts";
 import { startServer, type TestServer } from "./support.ts";
 
@@ -69,7 +68,7 @@ describe("TTL groups over HTTP", () => {
     assert.equal((await put("{s}a", "group:")).statusCode, 400);
   });
 
-  test("lists name the group of a member, once no node of level 2 runs", async () => {
+  test("lists name the group of a member", async () => {
     await keep();
     await put("{s}listed/in", "group:{s}life");
     await put("{s}listed/out", "5s");
@@ -80,10 +79,6 @@ describe("TTL groups over HTTP", () => {
       );
     };
     assert.deepEqual(await groups(), ["{s}life", undefined]);
-    server.service.featureLevel = 2;
-    const before = await groups();
-    server.service.featureLevel = newestFeatureLevel;
-    assert.deepEqual(before, [undefined, undefined]);
     const name = Uint8Array.of(0xff);
     const item = { key: name, record: { value: name, expiresInMs: null }, group: name };
     assert.match(itemText(item as never, false), /"ttl_group64":"_w"}$/);
@@ -103,15 +98,5 @@ describe("TTL groups over HTTP", () => {
       });
       assert.doesNotMatch(payload, /"code"/);
     }
-  });
-
-  test("groups are refused while older nodes run", async () => {
-    server.service.featureLevel = firstFeatureLevel;
-    const answers = [await keep(), await put("{s}a", "group:{s}life")];
-    server.service.featureLevel = newestFeatureLevel;
-    assert.deepEqual(
-      answers.map((answer) => answer.json()["code"]),
-      ["upgrade_pending", "upgrade_pending"],
-    );
   });
 });

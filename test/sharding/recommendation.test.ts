@@ -46,7 +46,6 @@ test("large shards are halved, but one shard that a tag has filled gives no advi
 test("there is no advice that the cluster would refuse, or that a job may follow already", () => {
   assert.equal(advice(mapOf(4090, 3), [100])?.add, 6);
   assert.equal(advice(mapOf(4096, 3), [100]), null);
-  assert.equal(advice({ ...mapOf(1, 3), featureLevel: 2 }), null);
   const job = (state: string) => ({ state, ring: {} }) as Reconfiguration;
   assert.equal(advice(mapOf(1, 3), [], [job("running")]), null);
   assert.equal(advice(mapOf(1, 3), [], [job("done")])?.add, 5);

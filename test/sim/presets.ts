@@ -1,5 +1,4 @@
 import { inspect } from "node:util";
-import { firstFeatureLevel, newestFeatureLevel } from "../../cluster/feature-level.ts";
 import { type LargeLimits, largeLimits } from "../../server/data/large/large-limits.ts";
 import { Prng } from "../support/prng.ts";
 import type { PartMaker, Plan } from "./engine/part.ts";
@@ -234,16 +233,13 @@ function wildScenario(
   const nodes = random.pick([3, 3, 3, 3, 4, 4, 5]);
   const hasNemesis = has(0.35);
   const oldNodes = has(0.18) ? random.between(1, nodes) : 0;
-  const oldLevel = random.pick([firstFeatureLevel, 2, newestFeatureLevel - 1]);
   const some = (weight: number): number => (has(0.6) ? weight : 0);
-  // Idempotency keys of the first level keep their shard from giving up arcs until they expire.
-  const retry = oldNodes === 0 || oldLevel > firstFeatureLevel ? 3 : 0;
-  const weights = { ...allWork, retry, lock: some(1), ttl: some(2), queue: some(3) };
+  const weights = { ...allWork, retry: 3, lock: some(1), ttl: some(2), queue: some(3) };
   const network = { ...wild.network, lossRate: Math.min(0.01, wild.network.lossRate), slowMs: 30 };
   const faults = { ...wild.weights, rot: random.pick([0, 6, 20]), fullDisk: random.pick([0, 4]) };
   const rots = new Prng(seed ^ 0x707).chance(0.25);
   return calmScenario(seed, random, {
-    ...{ nodes, oldNodes, oldLevel, drift: wild.drift, network: has(0.2) ? network : calmNetwork },
+    ...{ nodes, oldNodes, drift: wild.drift, network: has(0.2) ? network : calmNetwork },
     ...{ faultMs: random.between(1200, 2200), faultEveryMs: oldNodes > 0 ? 150 : 300 },
     ...{ diskMs: random.pick([0.5, 1, 4]), watchers: random.between(1, 2) },
     replicationFactor: nodes === 5 ? random.pick([3, 3, 5]) : 3,

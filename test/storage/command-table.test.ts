@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Revision } from "../../cluster/types.ts";
-import { featureOf, keysOf, resourceOf } from "../../storage/commands/command-table.ts";
+import { keysOf, resourceOf } from "../../storage/commands/command-table.ts";
 import type {
   Command,
   PutCommand,
@@ -42,25 +42,4 @@ test("the empty key that carries a fence decides no shard, but stays the resourc
   const command = transaction({ success: [carrier], failure: [put("k")] });
   assert.deepEqual(namesOf(command), ["k", "lock"]);
   assert.equal(resourceOf(command).length, 0);
-});
-
-test("a command needs a feature only if it uses what the first release lacks", () => {
-  const increment = { type: "increment", key: name("n"), by: 1n, ttlMs: "keep" } as const;
-  const number = { key: name("n"), target: "number", operator: "less", operand: 1n } as const;
-  const cases: readonly (readonly [Command, string | null])[] = [
-    [put("k", 1000), null],
-    [put("k", { initialMs: 1000 }), "initial_ttl"],
-    [put("k", { group: name("g") }), "ttl_groups"],
-    [{ ...increment, ...unguarded }, null],
-    [transaction({ success: [put("k")] }), null],
-    [transaction({ failure: [{ ...increment, ...unguarded }] }), "transaction_updates"],
-    [transaction({ compares: [number] }), "transaction_updates"],
-    [transaction({ failure: [put("k"), put("k", { group: name("g") })] }), "ttl_groups"],
-    [{ type: "take", key: name("k"), owner: "a", ttlMs: 1 }, "queues"],
-    [{ type: "group_end", group: name("g") }, "ttl_groups"],
-  ];
-  assert.deepEqual(
-    cases.map(([command]) => featureOf(command)),
-    cases.map(([, feature]) => feature),
-  );
 });

@@ -31,11 +31,7 @@ export function hasOnlyWrongRows(replica: Replica): boolean {
   return hasWrongRows(replica) && (replica.lacksTakeover || !replica.hasOtherVoters);
 }
 
-/**
- * Returns the report that a wrong or halted replica sends in place of a digest. Releases up to
- * 0.5.0 treat it as a digest that differs from all others, and release 0.6.0 treats a halt as wrong
- * rows.
- */
+/** Returns the report that a wrong or halted replica sends in place of a digest. */
 export function reportOf(replica: Replica): DigestAtIndex {
   const { machine, raft } = replica;
   if (replica.halt === null) {

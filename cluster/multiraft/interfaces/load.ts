@@ -11,6 +11,5 @@ export interface LeaderLoad {
   readonly idleProcessors: number;
   /** Number of groups that the node leads. */
   readonly leaderships: number;
-  /** Releases up to 0.3.0 omit it. */
   readonly roundTripsMs?: RoundTrips;
 }

@@ -107,7 +107,7 @@ export interface Hello {
   readonly httpAddress: string;
   /** Highest feature level that the node understands and agrees to. */
   readonly featureLevel: FeatureLevel;
-  /** Zone of the node. Empty if an older release did not send it. */
+  /** Zone of the node. */
   readonly zone: string;
   /** Machine that the node was started with, if any. */
   readonly machine?: string;
@@ -117,10 +117,7 @@ export interface Hello {
    * which one is right.
    */
   readonly recordedEpoch: number;
-  /**
-   * Minimum time for which the node refuses to replace a leader after it has heard from it. 0 if an
-   * older release did not send it.
-   */
+  /** Minimum time for which the node refuses to replace a leader after it has heard from it. */
   readonly loyaltyMs: number;
   /** Role that the node was started with. The cluster map decides which role a member has. */
   readonly role?: "voter" | "reader";
@@ -179,9 +176,8 @@ export interface HelloResponse {
   /** Entry for the sender's node id in the answering node's map. Null if it has no map. */
   readonly record: RecordedInstance | null;
   /**
-   * Peer addresses of all nodes in the answering node's cluster map. Empty if that node has no map,
-   * or if it runs an older release, which cannot add nodes. For that node and its connected peers,
-   * these are the present addresses, which the map may lack.
+   * Peer addresses of all nodes in the answering node's cluster map. Empty if that node has no map.
+   * For that node and its connected peers, these are the present addresses, which the map may lack.
    */
   readonly members: ReadonlyMap<NodeId, string>;
   /**
@@ -189,13 +185,13 @@ export interface HelloResponse {
    * the map does not contain the instance.
    */
   readonly recordedAs: NodeId | null;
-  /** Shards in which the answering node votes with its whole log. Older releases omit them. */
+  /** Shards in which the answering node votes with its whole log. */
   readonly completeShards?: readonly ShardId[];
   /** Nodes without which the answering node's side has committed writes or has been recovered. */
   readonly leftBehind?: readonly NodeId[];
   /** The encoded cluster map of the answering node. Only an old copy gets it. */
   readonly map?: Uint8Array;
-  /** The `DirectoryReport` of the answering node, for an old copy. Older releases omit it. */
+  /** The `DirectoryReport` of the answering node, for an old copy. */
   readonly copy?: Uint8Array;
 }
 
@@ -250,7 +246,7 @@ export interface Frame {
   readonly isDiskLow: boolean;
   /**
    * Time that a synced write of the sender may take; see peers/sync-times.ts. Omitted if its disk
-   * is fast, and by releases up to 0.7.0.
+   * is fast.
    */
   readonly syncMs?: number;
   /**
@@ -262,7 +258,7 @@ export interface Frame {
   readonly mayPause?: boolean;
   /** Nodes that have just fallen silent for the sender. The receiver checks them itself. */
   readonly suspects?: readonly NodeId[];
-  /** Number of the sender's newest durable turn. Releases up to 0.4.0 omit it. */
+  /** Number of the sender's newest durable turn. */
   readonly turn?: number;
   /**
    * Time since a majority has last followed the sender, in the one of its groups where that is
@@ -345,20 +341,17 @@ export interface ForwardRequest {
    * - `watch`: the payload says which changes to report. The receiver answers when there are some.
    * - `trace`: the payload is the index of an entry, in decimal, which the receiver adds to the
    *   trace. There is no answer.
-   * - `load`: the receiver answers with the load of its node. The shard has no meaning. Only nodes
-   *   of feature level 2 understand it.
+   * - `load`: the receiver answers with the load of its node. The shard has no meaning.
    * - `groups`: the receiver answers with its replicas and the members of the groups that it leads.
-   *   The shard has no meaning. Only nodes of feature level 2 understand it.
+   *   The shard has no meaning.
    * - `choose`: the payload is the prefix of a queue. The leader answers with the key that the
-   *   sender should claim. Only nodes of feature level 2 understand it.
-   * - `backup`: a step of a backup; see server/control/backup. The shard has no meaning. Only
-   *   nodes of feature level 3 understand it.
-   * - `recover`: a step of a recovery from a lost majority. The shard has no meaning. Only nodes of
-   *   feature level 3 understand it.
-   * - `feed`: asks a replica for rows of its feed. Only nodes of feature level 4 understand it.
-   * - `archive`: asks for the state of continuous backup. Only such nodes understand it.
-   * - `history`: asks for the load of the last hour. Only nodes of feature level 5 understand it.
-   * - `event`: the payload is an event for the receiver's list. Only such nodes understand it.
+   *   sender should claim.
+   * - `backup`: a step of a backup; see server/control/backup. The shard has no meaning.
+   * - `recover`: a step of a recovery from a lost majority. The shard has no meaning.
+   * - `feed`: asks a replica for rows of its feed.
+   * - `archive`: asks for the state of continuous backup.
+   * - `history`: asks for the load of the last hour.
+   * - `event`: the payload is an event for the receiver's list.
    */
   readonly kind: (typeof requestKinds)[number];
   readonly epoch: number;
@@ -372,7 +365,7 @@ export interface ForwardRequest {
    * requests of the sending node itself. `server/routing/client-rights.ts` defines the format.
    */
   readonly client: string;
-  /** For `choose`: the most keys that the sender wants, if several. Older nodes choose one. */
+  /** For `choose`: the most keys that the sender wants, if several. */
   readonly count?: number | undefined;
 }
 
@@ -410,7 +403,7 @@ export interface SnapshotHeader {
   readonly offset?: number;
   /** True: no data follows, and the sender only asks for the `offset` at which it can continue. */
   readonly asksOffset?: boolean;
-  /** The starts of terms in the sender's log. Releases up to 0.5.0 omit them. */
+  /** The starts of terms in the sender's log. */
   readonly termStarts?: readonly TermStart[];
 }
 

@@ -21,7 +21,7 @@ export interface LeadershipView {
   readonly nodeId: NodeId;
   /** The leaders of all groups of which this node is a member. */
   readonly leaders: ReadonlySet<NodeId>;
-  /** Returns null if the load is not known, for example because a previous release runs there. */
+  /** Returns null if the load is not known. */
   readonly loadOf: (node: NodeId) => LeaderLoad | null;
   /** Returns the place of a node's zone among the leader zones. Lower is better, and 0 is best. */
   readonly zoneRankOf: (node: NodeId) => number;

@@ -368,11 +368,6 @@ export class Replica {
     return this.#skippedBytes > skippedBytesMax;
   }
 
-  /** Whether it must drop further entries. Only a leader of release 0.6.0 sends so many. */
-  get isFull(): boolean {
-    return this.#skippedBytes > 3 * skippedBytesMax;
-  }
-
   #applyEntry(entry: Entry): void {
     const configuration = entry.type === "config" ? this.raft.configuration : this.#configuration;
     const results = this.#tryApply(entry, configuration);

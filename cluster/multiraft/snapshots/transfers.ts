@@ -1,5 +1,4 @@
 import { asError } from "../../errors.ts";
-import { hasFeature } from "../../feature-level.ts";
 import { type NodeId, type ShardId, metaShard } from "../../types.ts";
 import type { SnapshotHeader } from "../interfaces/transport.ts";
 import type { Replica } from "../replica/replica.ts";
@@ -81,7 +80,7 @@ export class SnapshotTransfers {
       return;
     }
     const kept = this.#interrupted.get(key);
-    if (kept !== null && !this.#mayResume(kept)) {
+    if (kept !== null && kept.isOver()) {
       this.#interrupted.take(key)?.discard();
     }
     const ahead = this.#interrupted.all.filter((it) => it.to === to && it.bytes >= reservingBytes);
@@ -159,7 +158,7 @@ export class SnapshotTransfers {
         // This node cannot read its own state, so it must not go on.
         throw error;
       }
-      if (!signal.aborted && outgoing.bytes > 0 && this.#mayResume(outgoing)) {
+      if (!signal.aborted && outgoing.bytes > 0 && !outgoing.isOver()) {
         this.#keep(key, outgoing);
       } else {
         await outgoing.end(false);
@@ -177,12 +176,6 @@ export class SnapshotTransfers {
     for (const { replica, to } of kept.slice(keptPerSend * this.#host.limits.snapshotSendsMax)) {
       this.#interrupted.take(keyOf(replica, to))?.discard();
     }
-  }
-
-  /** Returns whether a transfer could continue. The level of a disconnected node is not known. */
-  #mayResume(outgoing: OutgoingSnapshot): boolean {
-    const level = this.#host.transport.status().get(outgoing.to)?.featureLevel ?? null;
-    return !outgoing.isOver() && (level === null || hasFeature(level, "resumed_snapshots"));
   }
 
   /** Pauses between the chunks while this node or the receiver is busy with clients. */

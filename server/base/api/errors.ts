@@ -155,7 +155,7 @@ export function ignoreServiceError(thrown: unknown): null {
 
 /** Returns the error of a node that does not know its cluster yet. */
 export function notStarted(): ServiceError {
-  return new ServiceError("starting", "this node does not know the cluster map yet");
+  return new ServiceError("starting", "this node has no cluster map with which it can serve yet");
 }
 
 /** Returns the error of a request that the present state of the cluster does not allow. */

@@ -14,23 +14,23 @@ export interface NodeLoad {
   /** Idle time of all processors of the machine together, since the machine started. */
   readonly machineIdleMs: number;
   readonly machineProcessors: number;
-  /** The processors to which a container limits the node. Absent in earlier releases. */
+  /** The processors to which a container limits the node. */
   readonly processorLimit?: number | null;
-  /** Releases up to 0.5.0 include mapped files; see `ownMemoryBytes`. */
+  /** Without mapped files; see `ownMemoryBytes`. */
   readonly memoryBytes: number;
   /** Number of shards that the node leads. */
   readonly leaderships: number;
-  /** The round trips to the reachable peers, by their ids. Absent in earlier releases. */
+  /** The round trips to the reachable peers, by their ids. */
   readonly roundTripsMs?: Readonly<Record<string, number>>;
-  /** Round trip to a majority, in the node's slowest shard. Absent in earlier releases. */
+  /** Round trip to a majority, in the node's slowest shard. */
   readonly majorityMs?: number | null;
-  /** Seconds of the last minute in which the process has stalled. Absent in earlier releases. */
+  /** Seconds of the last minute in which the process has stalled. */
   readonly stalledSeconds?: number;
   /** Size and free space of the disk with the data directory. Null until they are known. */
   readonly disk: {
     readonly sizeBytes: number;
     readonly freeBytes: number;
-    /** Whether it is nearly full. Absent in earlier releases. */
+    /** Whether it is nearly full. */
     readonly isLow?: boolean;
     /** Free space at which it is no longer nearly full. */
     readonly neededBytes?: number | undefined;
@@ -40,17 +40,17 @@ export interface NodeLoad {
   /** Operations on keys and locks that this node has answered to clients, except failed ones. */
   readonly reads: WorkCount;
   readonly writes: WorkCount;
-  /** Operations that ended with a status of 5xx. Earlier releases count them with the others. */
+  /** Operations that ended with a status of 5xx. */
   readonly failed?: WorkCount;
   /** The addresses at which the node serves namespaces to clients of etcd, if it has any. */
   readonly etcd?: readonly { readonly namespace: string; readonly address: string }[];
-  /** The report for GET /v1/health, if it was asked for. Earlier releases send none. */
+  /** The report for GET /v1/health, if it was asked for. */
   readonly report?: unknown;
-  /** The release that the node runs. Absent in earlier releases. */
+  /** The release that the node runs. */
   readonly version?: string;
-  /** The replicas whose keys are counted, if they were asked for. Earlier releases send none. */
+  /** The replicas whose keys are counted, if they were asked for. */
   readonly sizes?: readonly ShardSize[];
-  /** The usage by user, if it was asked for. Earlier releases send none. */
+  /** The usage by user, if it was asked for. */
   readonly usage?: readonly UserUsage[];
 }
 

@@ -49,8 +49,8 @@ export interface ClosureRequest {
 
 /** A request of the command that follows or promotes a standby; see control/restore. */
 export interface StandbyRequest extends Pick<RestoreRequest, "run" | "outline" | "size"> {
-  /** The run that `run` replaces. Release 0.3.0 names none, and makes all its steps in one run. */
-  readonly previousRun: string | null;
+  /** The run that `run` replaces. */
+  readonly previousRun: string;
   /** Null keeps the place. */
   readonly place: Omit<StandbyProgress, "pointMs" | "seenMs"> | null;
   /** Whether a request without a place reports that the source lacks changes of the standby. */
@@ -125,7 +125,7 @@ export interface NamespaceLoadRequest {
   readonly shard: number;
   /**
    * The epoch of the cluster map after `check`, which numbers a load without `run`. Such a load
-   * replaces an unfinished one. Needs the feature `restarted_loads`.
+   * replaces an unfinished one.
    */
   readonly attempt?: number | null;
   /** The record `namespace`. For `load`, leases and keys follow. */
@@ -249,12 +249,6 @@ export function restoreIncomplete(mark: RestoreMark | null = null): ServiceError
 /** Returns the error for each request that a closed cluster refuses, also for reads. */
 export function clusterClosed(): ServiceError {
   return new ServiceError("writes_closed", closedText);
-}
-
-/** Like `clusterClosed`. The export of release 0.5.0 cannot be told from any other list. */
-export function readOfClosedCluster(): ServiceError {
-  const advice = "An older `flotilla export` needs --snapshot, or else --stale";
-  return new ServiceError("writes_closed", `${closedText}. ${advice}`);
 }
 
 /** Tells a client why it must go on, without the details that only users of the cluster may see. */

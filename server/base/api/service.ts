@@ -37,11 +37,8 @@ export interface ClusterService {
   readonly isCutOff?: () => boolean;
   readonly restores: Restores<RequestContext>;
   readonly backups: BackupSource;
-  /**
-   * Returns the way in which a request on `resource` changes the meta shard only once. Returns null
-   * below the level of `keyed_routes`.
-   */
-  keyedChange(resource: Uint8Array, idempotency: IdempotencyKey): KeyedChange | null;
+  /** Returns the way in which a request on `resource` changes the meta shard only once. */
+  keyedChange(resource: Uint8Array, idempotency: IdempotencyKey): KeyedChange;
   /**
    * Returns the ring that decides which shard a key belongs to. Throws `starting` while this node
    * does not know the cluster map.

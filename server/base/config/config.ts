@@ -1,10 +1,5 @@
 import { misspelledVariables, unknownVariables } from "../../../cluster/daemon/unknown-names.ts";
-import {
-  featureLevels,
-  firstFeatureLevel,
-  hasFeature,
-  newestFeatureLevel,
-} from "../../../cluster/feature-level.ts";
+import { lowestServedLevel, newestFeatureLevel } from "../../../cluster/feature-level.ts";
 import { isMachineName } from "../../../cluster/sharding/machines.ts";
 import { isNodeId, NodeId } from "../../../cluster/types.ts";
 import { accessRules, accessSettings } from "./access.ts";
@@ -193,7 +188,7 @@ const table = {
     section: node,
     help: "Highest feature level that this node agrees to. A lower level lets nodes of the previous release rejoin; see docs/upgrade.md",
     default: newestFeatureLevel,
-    min: firstFeatureLevel,
+    min: lowestServedLevel,
     max: newestFeatureLevel,
   }),
   initialCluster: parsed({
@@ -625,14 +620,6 @@ function contradictions(config: Config): readonly string[] {
     [
       config.role !== "reader" || config.join.length > 0,
       "--role=reader needs --join: a reader never votes, so it cannot found a cluster or be listed in --initial-cluster",
-    ],
-    [
-      config.role !== "reader" || hasFeature(config.featureLevel, "readers"),
-      `--role=reader needs --feature-level=${featureLevels.readers} or higher`,
-    ],
-    [
-      !config.awaitRestore || hasFeature(config.featureLevel, "awaited_restores"),
-      `--await-restore needs --feature-level=${featureLevels.awaited_restores} or higher`,
     ],
     [
       config.initialCluster.size === 0 || config.join.length === 0,

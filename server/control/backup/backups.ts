@@ -1,4 +1,3 @@
-import { hasFeature } from "../../../cluster/feature-level.ts";
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
 import { isNamespace } from "../../../cluster/sharding/namespaces.ts";
 import { isInUse } from "../../../cluster/sharding/shard-changes.ts";
@@ -102,12 +101,8 @@ export class Backups implements BackupSource {
   #begin(): Run {
     const { nodeId, clock, wallClock, random } = this.#options;
     const map = this.#core.meta.newestMap;
-    if (map === null) {
+    if (map === null || this.#core.router.awaitsLevel) {
       throw notStarted();
-    }
-    if (!hasFeature(map.featureLevel, "backups")) {
-      const detail = "backups need every node to run a release with feature level 3";
-      throw new ServiceError("upgrade_pending", `${detail}; until then, use flotilla export`);
     }
     if (this.#run !== null) {
       const detail = `${nodeId} is taking the backup ${this.#run.id}: wait until it has ended`;

@@ -57,7 +57,7 @@ export function errorOf({ reason, node, shard }: CutFailure): ServiceError {
     case "disk_full":
       return new ServiceError(
         "disk_full",
-        `the disk of ${node} is so full that a backup could stop the node: free 100 MiB there, or stop that node if the others have a majority. Nodes of release 0.2.0 refuse as soon as their disk is nearly full`,
+        `the disk of ${node} is so full that a backup could stop the node: free 100 MiB there, or stop that node if the others have a majority`,
         options,
       );
     case "restoring":

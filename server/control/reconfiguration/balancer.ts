@@ -1,4 +1,3 @@
-import { hasFeature } from "../../../cluster/feature-level.ts";
 import { planBalance } from "../../../cluster/sharding/balance-plan.ts";
 import type { ClusterMap, ShardRecord } from "../../../cluster/sharding/cluster-map.ts";
 import {
@@ -82,14 +81,13 @@ export class Balancer {
    * Returns whether this leader may balance now. All nodes must be connected, and no other
    * reconfiguration may run, or the same replicas could move twice. Readers do not count.
    */
-  #mayBalance({ nodes, featureLevel }: ClusterMap): boolean {
+  #mayBalance({ nodes }: ClusterMap): boolean {
     const { clock, reconfigurations, leadsMeta, isConnected } = this.#options;
     const active = votingNodes({ nodes });
     const isOfReader = (reconfiguration: Reconfiguration): boolean =>
       nodes.some((node) => node.id === reconfiguration.node && isReader(node));
     const mayStart =
       leadsMeta() &&
-      hasFeature(featureLevel, "jobs") &&
       reconfigurations().filter(isActive).every(isOfReader) &&
       active.every(({ id }) => isConnected(id));
     const present = mayStart

@@ -60,7 +60,7 @@ export class BrokenReplicas {
       const following = reports.group(shard.id)?.following ?? shard.voters;
       return shard.voters
         .filter((id) => !following.includes(id) && isConnected(id))
-        .filter((id) => reports.isCopying(shard.id, id) !== true)
+        .filter((id) => !reports.isCopying(shard.id, id))
         .map((id) => ({ shard, id, place: `${shard.id}/${id}` }));
     });
     const before = this.#since;

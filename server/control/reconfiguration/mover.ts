@@ -1,4 +1,3 @@
-import { hasFeature } from "../../../cluster/feature-level.ts";
 import {
   isActive,
   isRingChange,
@@ -148,7 +147,6 @@ export class Mover {
     const current = map();
     return (
       current !== null &&
-      hasFeature(current.featureLevel, "jobs") &&
       (reconfigurations().some(isActive) ||
         deadNodes.hasNews(current, reconfigurations()) ||
         this.#shards.hasNews(current, reconfigurations()) ||

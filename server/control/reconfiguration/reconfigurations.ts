@@ -41,7 +41,7 @@ import { DeadNodeDetector } from "./dead-nodes.ts";
 
 type ReconfigurationsOptions = ReturnType<typeof optionsOf>;
 
-/** The request says whether the report should have outlines. Older releases ignore it. */
+/** The request says whether the report should have outlines. */
 const groupsCall: PeerCall<boolean, NodeReport> = {
   kind: "groups",
   request: { encode: (wants) => new Uint8Array(Number(wants)), decode: ({ length }) => length > 0 },

@@ -1,6 +1,5 @@
 import type { MultiRaft } from "../../../cluster/multiraft/multi-raft.ts";
 import type { Replica } from "../../../cluster/multiraft/replica/replica.ts";
-import { hasFeature } from "../../../cluster/feature-level.ts";
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
 import type { NodeId, ShardId } from "../../../cluster/types.ts";
 import { BackgroundLoop, type LoopOptions } from "./replicas/background-loop.ts";
@@ -34,8 +33,7 @@ export class ReplacedReplicas {
   check(): void {
     const { clock, map } = this.#options;
     const current = map();
-    const mayAsk = this.#loop.isDue && current !== null && hasFeature(current.featureLevel, "jobs");
-    if (mayAsk && this.#unwanted(current).length > 0) {
+    if (this.#loop.isDue && current !== null && this.#unwanted(current).length > 0) {
       this.#loop.run(
         () => this.#tell(),
         () => (this.#loop.nextMs = clock() + askEveryMs),

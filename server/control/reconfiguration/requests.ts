@@ -1,4 +1,3 @@
-import { hasFeature } from "../../../cluster/feature-level.ts";
 import type { ClusterMap, MapChange, NodeRecord } from "../../../cluster/sharding/cluster-map.ts";
 import {
   isActive,
@@ -22,7 +21,6 @@ import type {
 } from "../../base/api/operations.ts";
 import type { KeyedChange, MapChangeCommand } from "../../base/api/meta-changes.ts";
 import { WriteTracker } from "../../base/api/writes.ts";
-import { requireFeature } from "../../data/keyspace/shard-rules.ts";
 import type { LoadByNode } from "../../routing/node-loads.ts";
 import { reconfigurationFor, sameReconfiguration, withPlan } from "./shards/plans.ts";
 import { tooLateText } from "./shards/wait-reasons.ts";
@@ -253,7 +251,6 @@ export class ReconfigurationRequests implements ClusterOperations {
     const [loads, sizes] = await Promise.all([options.loads(), options.sizes(), options.catchUp()]);
     const map = options.map() ?? this.#map();
     const reconfigurations = this.reconfigurations();
-    requireFeature(map, "shard_jobs", "a change of the shards or of the replication factor");
     const same = sameReconfiguration(reconfigurations, change);
     if (same !== undefined) {
       return same;
@@ -362,7 +359,6 @@ export class ReconfigurationRequests implements ClusterOperations {
     // A node of a new zone may have joined a moment ago.
     await this.#options.catchUp();
     await this.#decide({ deadlineMs, once }, (map) => {
-      requireFeature(map, "leader_zones", "a choice of leader zones");
       const known = new Set(map.nodes.filter((node) => !isReader(node)).map(({ zone }) => zone));
       const unknown = zones.find((zone) => !known.has(zone) && !map.leaderZones?.includes(zone));
       if (unknown !== undefined) {
@@ -427,11 +423,6 @@ export class ReconfigurationRequests implements ClusterOperations {
     const map = this.#options.map();
     if (map === null) {
       throw notStarted();
-    }
-    if (!hasFeature(map.featureLevel, "jobs")) {
-      const detail =
-        "some nodes run an older release: upgrade all nodes first, see docs/upgrade.md";
-      throw new ServiceError("cluster_refuses", detail);
     }
     return map;
   }

@@ -3,11 +3,9 @@
  * node knows the ban, and only then restart each lost shard on its survivor. README.md explains why
  * that is safe.
  */
-import { firstFeatureLevel, hasFeature } from "../../../cluster/feature-level.ts";
 import { haltManual, haltText } from "../../../cluster/halt.ts";
 import { isBanned } from "../../../cluster/sharding/ban.ts";
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
-import { isNamespace } from "../../../cluster/sharding/namespaces.ts";
 import { metaShard, type NodeId, type ShardId } from "../../../cluster/types.ts";
 import type { Recovery, Revival } from "../../../storage/commands/recovery.ts";
 import { clusterRefuses, ServiceError } from "../../base/api/errors.ts";
@@ -36,7 +34,6 @@ import { countOpen, locksFromBefore } from "./open-transactions.ts";
 import {
   absentNodes,
   again,
-  floorAfter,
   holdersOf,
   type NodeStates,
   intactReplicas,
@@ -183,7 +180,7 @@ export class MajorityRecovery implements RecoveryService {
     }
     // The alignment goes on after the deadline, and the leader of the meta shard runs it too.
     while (outcome !== "closed" && !this.#alignment.ensureStarted()) {
-      const detail = `the shards work again, but do not agree on their keys yet. Upgrade any node that runs 0.2.0, and ${repeat}`;
+      const detail = `the shards work again, but do not agree on their keys yet: ${repeat}`;
       await this.#nextRound(deadlineMs, detail);
     }
     return outcome === "closed";
@@ -209,19 +206,13 @@ export class MajorityRecovery implements RecoveryService {
     }
     this.#checkAgreement(census);
     const plan = await this.#planOf(census);
-    const floor = Math.max(minRevision, ...[...census.nodes].map((it) => this.#floorOf(...it)));
+    const floor = Math.max(minRevision, ...[...census.nodes.values()].map((it) => it.floor));
     const recovery = recoveryOf(census, plan, id, empty, this.#core.meta.recovery, floor);
     refuseHalfLoaded(
       id,
       await withRestoreLosses(this.#core, plan.shards, holdersOf(census)),
       halfLoaded,
     );
-    const lacksJumps = !hasFeature(census.map.featureLevel, "clock_jumps");
-    if (minRevision > 0 && lacksJumps && plan.shards.some(({ shard }) => isNamespace(shard))) {
-      throw clusterRefuses(
-        "below feature level 6, a namespace takes no --min-revision: repeat the command without it",
-      );
-    }
     const meta = recovery.shards.find(({ shard }) => shard === metaShard);
     if (meta !== undefined) {
       return this.#revive(recovery, [meta], writes);
@@ -237,13 +228,6 @@ export class MajorityRecovery implements RecoveryService {
     if (outcome.type === "stale" && this.#core.meta.recovery?.id !== id) {
       throw clusterRefuses(`the cluster map has just changed: repeat flotilla recover apply ${id}`);
     }
-  }
-
-  /** Each node asks its own clock, so one that is behind does no harm. */
-  #floorOf(id: NodeId, { floor }: SurvivorState): number {
-    const level = this.#core.levelOf(id) ?? firstFeatureLevel;
-    const nowMs = this.#core.env.wallClock();
-    return hasFeature(level, "clock_jumps") ? floor : floorAfter(floor, nowMs, level);
   }
 
   /** Makes the next step after the ban. Resolves to true if the recovery has ended. */
@@ -380,15 +364,11 @@ export class MajorityRecovery implements RecoveryService {
 
   /** Resolves to null if the node does not answer. */
   async #ask(id: NodeId, request: RecoveryRequest): Promise<SurvivorState | null> {
-    const { env, meta, replicas, peers, levelOf } = this.#core;
+    const { env, meta, replicas, peers, isConnected } = this.#core;
     const { nodeId } = env;
-    // The level is unknown as soon as a connection ends, which the Raft groups learn later.
-    const level = levelOf(id);
-    if (level === null || (id !== nodeId && !replicas.multiRaft.peers.isConnected(id))) {
+    // The Raft groups learn later than the transport that a connection has ended.
+    if (!isConnected(id) || (id !== nodeId && !replicas.multiRaft.peers.isConnected(id))) {
       return null;
-    }
-    if (!hasFeature(level, "recovery")) {
-      throw clusterRefuses(`${id} runs an older release, which cannot recover: upgrade it first`);
     }
     if (id === nodeId) {
       return this.#survivor.answer(request);

@@ -40,7 +40,7 @@ export async function findLostKeys(
   const unknown = lost
     .filter(({ shard }) => !holdings.has(shard) && lastMoveOf(map, shard) > 0)
     .map(({ shard }): LostKeys => {
-      const mayLose = `perhaps the keys that have moved to shard ${shard}: its survivor runs 0.2.0, is closed by a restore, or has not answered`;
+      const mayLose = `perhaps the keys that have moved to shard ${shard}: its survivor is closed by a restore, or has not answered`;
       return { shard, kind: "keys", arcs: arcsOf(map.shards, shard), share: 1, mayLose };
     });
   return [...found, ...unknown].filter(({ arcs }) => arcs.length > 0);

@@ -47,12 +47,9 @@ export interface SurvivorState {
   readonly epoch: number;
   /** Id of the latest recovery that it has applied, or empty. */
   readonly recoveryId: string;
-  /**
-   * The revision above which it would continue; see `floorAfter`. A node without the feature
-   * `clock_jumps` tells the largest revision that it knows.
-   */
+  /** The revision above which it would continue, by its own clock; see `floorAfter`. */
   readonly floor: number;
-  /** False if the node runs 0.2.0 and its store was damaged: it then starts no shard empty. */
+  /** Always true. It stays in the message, because release 0.8.0 reads it. */
   readonly mayStartEmpty: boolean;
   /** The peers from which it receives frames. */
   readonly reachable: readonly NodeId[];
@@ -120,15 +117,13 @@ function stateField(
   return field.versioned("the state of a node", version, fields);
 }
 
-const plainState = stateField(1, field.absent());
-const haltedState = stateField(2, field.optional(haltField));
-
-/** Releases up to 0.6.0 cannot read a state with a halt, and so refuse to make a plan. */
+/** Version 2 has the halts. Release 0.8.0 sends version 1 while it has none. */
+const [plainState, haltedState] = [
+  stateField(1, field.absent()),
+  stateField(2, field.optional(haltField)),
+];
 const state: CallForm<SurvivorState> = {
-  encode: (value) => {
-    const hasHalt = value.replicas.some(({ halt }) => halt !== null);
-    return formOf(hasHalt ? haltedState : plainState).encode(value);
-  },
+  encode: formOf(haltedState).encode,
   decode: (bytes) => formOf(bytes[0] === 2 ? haltedState : plainState).decode(bytes),
 };
 
@@ -139,7 +134,7 @@ export const recoverCall: PeerCall<RecoveryRequest, SurvivorState> = {
   answer: state,
 };
 
-/** Asks for the key at which a replica has halted. Releases up to 0.7.0 refuse this version. */
+/** Asks for the key at which a replica has halted. */
 export const haltedKeyCall: PeerCall<ShardId, Uint8Array | null> = {
   kind: "recover",
   request: formOf(field.versioned("a request for the key of a halt", 2, shardIdField)),

@@ -4,7 +4,6 @@
  * id of the plan is a hash of these facts, so a plan is refused once they have changed.
  */
 import { hash } from "node:crypto";
-import type { FeatureLevel } from "../../../cluster/feature-level.ts";
 import { jumped, revisionOfClock } from "../../../cluster/jumps.ts";
 import { nextEra } from "../../../cluster/raft/force.ts";
 import { isBanned, promotedReaders } from "../../../cluster/sharding/ban.ts";
@@ -204,8 +203,8 @@ export function refuseHalfLoaded(
 }
 
 /** Returns the floor of a recovery for a node that knows this revision. */
-export function floorAfter(known: number, nowMs: number, level: FeatureLevel): number {
-  return jumped(known, revisionOfClock(nowMs, level), recoveryJump);
+export function floorAfter(known: number, nowMs: number): number {
+  return jumped(known, revisionOfClock(nowMs), recoveryJump);
 }
 
 function revivalOf({ map, nodes }: NodeStates, { shard, survivor }: LostShard): Revival {
@@ -214,7 +213,7 @@ function revivalOf({ map, nodes }: NodeStates, { shard, survivor }: LostShard): 
     return { shard, node, lastTerm, lastIndex };
   }
   const voters = map.shards.find(({ id }) => id === shard)?.voters ?? [];
-  const node = [...voters, ...nodes.keys()].find((id) => nodes.get(id)?.mayStartEmpty === true);
+  const node = [...voters, ...nodes.keys()].find((id) => nodes.has(id));
   if (node === undefined || shard === metaShard) {
     throw clusterRefuses(
       `no node can start shard ${shard} again: restore a backup into a new cluster`,

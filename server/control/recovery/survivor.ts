@@ -1,4 +1,4 @@
-import { featureLevels, hasFeature } from "../../../cluster/feature-level.ts";
+import { lowestServedLevel } from "../../../cluster/feature-level.ts";
 import type { MultiRaft } from "../../../cluster/multiraft/multi-raft.ts";
 import type { Replica } from "../../../cluster/multiraft/replica/replica.ts";
 import { eraOf } from "../../../cluster/raft/force.ts";
@@ -13,13 +13,12 @@ import type { FoundGateCommand } from "../../../storage/commands/closure.ts";
 import { encodeCommandEnvelope } from "../../../storage/commands/command-codec.ts";
 import type { Command } from "../../../storage/commands/commands.ts";
 import { encodeEntryPayload } from "../../../storage/commands/entry-payload.ts";
-import { encodeMetaCommand } from "../../../storage/commands/meta-commands.ts";
+import { encodeMetaCommand, raiseToServedLevel } from "../../../storage/commands/meta-commands.ts";
 import type { Recovery, Revival } from "../../../storage/commands/recovery.ts";
 import type { RestoreMark } from "../../../storage/commands/restore-commands.ts";
 import { envelopeField } from "../../../storage/namespace/message-codec.ts";
 import type { NodeCore } from "../../routing/node-core.ts";
 import { closingMark, forgottenGate, mayHaveMissedLoads } from "../restore/forgotten.ts";
-import { levelOfJump } from "../restore/outline.ts";
 import type { SurvivorState, RecoveryRequest, ReplicaState } from "./messages.ts";
 import { openOn } from "./open-transactions.ts";
 import { floorAfter } from "./plan.ts";
@@ -81,9 +80,7 @@ export class Survivor {
       instanceId,
       epoch: map?.epoch ?? 0,
       recoveryId: meta.recovery?.id ?? "",
-      floor: hasFeature(env.config.featureLevel, "clock_jumps")
-        ? floorAfter(known, env.wallClock(), levelOfJump(this.#core, [nodeId, ...reachable]))
-        : known,
+      floor: floorAfter(known, env.wallClock()),
       mayStartEmpty: true,
       reachable,
       replicas: [...multiRaft.replicas()].map((replica) => ({
@@ -221,9 +218,11 @@ function revivalCommands(
   if (shard === metaShard) {
     const ban = { type: "ban", recovery, ifEpoch: null } as const;
     const restore = mark && ({ type: "restore", mark, access: null } as const);
-    return [ban, restore, gate].filter((it) => it !== null).map(encodeMetaCommand);
+    // A survivor cannot raise a lower level without a majority, so the recovery does that first.
+    const raise = (meta.map?.featureLevel ?? 0) < lowestServedLevel ? raiseToServedLevel : null;
+    return [raise, ban, restore, gate].filter((it) => it !== null).map(encodeMetaCommand);
   }
-  const level = Math.max(featureLevels.recovery, meta.map?.featureLevel ?? 0);
+  const level = Math.max(lowestServedLevel, meta.map?.featureLevel ?? 0);
   const envelope = { level, request: null, idempotency: null };
   const commands: Command[] = [{ type: "revive" }, ...arcCommands(shard, meta)];
   if (haltedPart !== null) {

@@ -1,5 +1,4 @@
 import { hash } from "node:crypto";
-import { hasFeature } from "../../../cluster/feature-level.ts";
 import type { ShardId } from "../../../cluster/types.ts";
 import type {
   BackupRecord,
@@ -8,10 +7,10 @@ import type {
 } from "../../../storage/backup/records/records.ts";
 import { lockOfAnswer, type StampedLock } from "../../../storage/backup/records/lock-records.ts";
 import { CodecError } from "../../../storage/codec/wire-codec.ts";
-import { type CommandResult, groupTtlMs } from "../../../storage/commands/commands.ts";
+import { groupTtlMs } from "../../../storage/commands/commands.ts";
 import { lockValueBytesMax } from "../../../storage/commands/lock-commands.ts";
 import { type MovedLock, movedLockBytes } from "../../../storage/commands/moved-locks.ts";
-import { decodeOutcome, featureOfResult } from "../../../storage/commands/outcome-codec.ts";
+import { decodeOutcome } from "../../../storage/commands/outcome-codec.ts";
 import type {
   RestoredAnswer,
   RestoredKey,
@@ -37,13 +36,7 @@ import {
 } from "../../../storage/commands/large-manifest.ts";
 import type { ChunkRecord, UploadRecord } from "../../../storage/backup/records/large-records.ts";
 import type { DropRecord } from "../../../storage/backup/records/segment-records.ts";
-import {
-  delayMsMax,
-  featureOfJob,
-  jobErrorBytesMax,
-  withJob,
-} from "../../../storage/commands/job-state.ts";
-import { requireFeature } from "../../data/keyspace/shard-rules.ts";
+import { delayMsMax, jobErrorBytesMax, withJob } from "../../../storage/commands/job-state.ts";
 
 /** The records for one command of a shard. */
 export interface RestoreBatch {
@@ -159,7 +152,6 @@ export class RestoreBatches {
     const { job } = record;
     const jobBytes = job ? Buffer.byteLength(job.error) + (job.deadLetter?.length ?? 0) : 0;
     if (job !== undefined) {
-      requireFeature(this.#table, featureOfJob(job), "a job with a delay or with failed attempts");
       const isLong = jobBytes > jobErrorBytesMax + 2 * this.#limits.keyBytesMax;
       if (isLong || job.delayMs > delayMsMax || job.attempts > countMax) {
         throw malformed("the state of a job is beyond its limits");
@@ -170,23 +162,17 @@ export class RestoreBatches {
 
   #addAnswer(answer: RestoredAnswer): void {
     const { name, resource, outcome } = answer;
-    if (name.length === 0) {
-      // The command of release 0.4.0 passes on the records of `answerOfJob` and `answerOfSettings`.
-      return;
-    }
     const stamped = checkedLock(answer);
     if (stamped !== null) {
       this.#locks.push(stamped);
       return;
     }
-    const mayDelete = this.#attempt !== null && hasFeature(this.#table.featureLevel, "fed_answers");
-    if (name.length !== nameBytes || (outcome.length === 0 && !mayDelete)) {
+    if (name.length !== nameBytes || (outcome.length === 0 && this.#attempt === null)) {
       throw malformed("a kept answer is malformed");
     }
     if (outcome.length > 0) {
       // Every replica decodes the answer when it applies a retry.
-      const feature = featureOfResult(checkedResult(outcome));
-      requireFeature(this.#table, feature, "a kept answer of this backup");
+      checkOutcome(outcome);
     }
     // Without a resource, the retry may arrive at any shard.
     const { shards, ring } = this.#table;
@@ -257,10 +243,9 @@ function splitIntoBatches(locks: readonly MovedLock[]): MovedLock[][] {
   return batches;
 }
 
-/** Returns the result in a kept answer. Throws if it is malformed. */
-function checkedResult(outcome: Uint8Array): CommandResult {
+function checkOutcome(outcome: Uint8Array): void {
   try {
-    return decodeOutcome(outcome).result;
+    decodeOutcome(outcome);
   } catch (error) {
     throw error instanceof CodecError ? malformed("a kept answer is malformed") : error;
   }

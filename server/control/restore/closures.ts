@@ -3,7 +3,6 @@
  * changes first. Then each shard gets a gate, with which it refuses writes itself. Each closing has
  * a higher number, and gates ignore lower ones, so a late request opens nothing.
  */
-import { hasFeature } from "../../../cluster/feature-level.ts";
 import { namespacesOf } from "../../../cluster/sharding/namespace-changes.ts";
 import { isDataShard, isUnfilled } from "../../../cluster/sharding/shard-changes.ts";
 import {
@@ -20,7 +19,6 @@ import { clusterRefuses, notStarted, ServiceError } from "../../base/api/errors.
 import type { ClosureRequest } from "../../base/api/restores.ts";
 import { ownContext } from "../../base/api/service.ts";
 import type { WritingContext } from "../../base/api/writes.ts";
-import { requireFeature } from "../../data/keyspace/shard-rules.ts";
 import { lossOf } from "../../routing/failures.ts";
 import type { NodeCore } from "../../routing/node-core.ts";
 import { eachShard } from "../backup/continuous/observed-cluster.ts";
@@ -63,7 +61,6 @@ export class Closures {
 
   /** Changes the record first, and then the shards. */
   async change(request: ClosureRequest, context: WritingContext): Promise<Closure> {
-    requireFeature(this.#core.router, "switchover", "a switchover");
     const closure = await this.#replace((now) => {
       const next = closureAfter(now, request, recoveryEra(this.#core));
       if (!isClosedForWrites(now) && isClosedForWrites(next)) {
@@ -86,9 +83,7 @@ export class Closures {
   async closeAsReplaced(
     promotion: Pick<KnownPromotion, "successorId" | "closing">,
   ): Promise<Closure> {
-    const { env, router } = this.#core;
-    const context = ownContext(env.clock() + settlingMs);
-    requireFeature(router, "switchover", "closing a replaced cluster");
+    const context = ownContext(this.#core.env.clock() + settlingMs);
     const closure = await this.#replace(
       (now) => closureAfterPromotion(now, promotion, recoveryEra(this.#core)),
       context,
@@ -160,7 +155,7 @@ export class Closures {
   async settle(deadlineMs: number): Promise<void> {
     const { meta, router } = this.#core;
     const era = recoveryEra(this.#core);
-    if (!router.hasTable || !hasFeature(router.table.featureLevel, "switchover")) {
+    if (!router.hasTable) {
       return;
     }
     const context = ownContext(deadlineMs);

@@ -3,7 +3,6 @@
  * have seen. This file asks their replicas, so that the revived meta shard keeps the cluster
  * closed.
  */
-import { firstFeatureLevel, hasFeature } from "../../../cluster/feature-level.ts";
 import { isNamespace } from "../../../cluster/sharding/namespaces.ts";
 import { isDataShard } from "../../../cluster/sharding/shard-changes.ts";
 import { metaShard, type NodeId, Revision, type ShardId } from "../../../cluster/types.ts";
@@ -42,19 +41,12 @@ export async function closingMark(core: NodeCore): Promise<RestoreMark | null> {
  */
 export async function mayHaveMissedLoads(core: NodeCore): Promise<boolean> {
   const { map, restore: mark } = core.meta;
-  return (
-    map !== null &&
-    hasFeature(map.featureLevel, "noted_loads") &&
-    (isRestoring(mark) || (await hasLaterAttempt(core, mark?.attempt ?? 0)))
-  );
+  return map !== null && (isRestoring(mark) || (await hasLaterAttempt(core, mark?.attempt ?? 0)));
 }
 
 /** Returns the latest gate of all reachable replicas, if the meta shard has missed its closing. */
 export async function forgottenGate(core: NodeCore): Promise<FoundGateCommand | null> {
-  // The map may have gone back to before the feature level rose, so each node's own level counts.
-  const nodes = reachableNodes(core).filter((id) =>
-    hasFeature(core.levelOf(id) ?? firstFeatureLevel, "switchover"),
-  );
+  const nodes = reachableNodes(core);
   const gateOf = async (node: NodeId, shard: ShardId) => {
     const answer = await (isNamespace(shard)
       ? queryNamespaceReplica(core, node, shard, { type: "gate" })

@@ -106,7 +106,7 @@ function halfLoadedTest(
       return false;
     }
     if (own === undefined) {
-      // The survivor runs an older release. Each loaded key has taken one revision.
+      // The survivor has not answered. Each loaded key has taken one revision.
       return isForgotten || survivor.revision <= (mark?.revision ?? 0) + (mark?.keys ?? 0);
     }
     // A shard that was added after the restore has no attempt either, but a higher revision.

@@ -1,4 +1,3 @@
-import { type Feature, firstFeatureLevel, hasFeature } from "../../../cluster/feature-level.ts";
 import { eraOf } from "../../../cluster/raft/force.ts";
 import type { ShardId } from "../../../cluster/types.ts";
 import { ServiceError } from "../../base/api/errors.ts";
@@ -35,7 +34,6 @@ export function namespaceLoaderOf(
     epoch: () => meta.map?.epoch ?? 0,
     /** Returns the revision to which a restore or a recovery has raised this cluster last. */
     lastJump: () => Math.max(meta.restore?.revision ?? 0, meta.recovery?.floor ?? 0),
-    has: (feature: Feature) => hasFeature(meta.map?.featureLevel ?? firstFeatureLevel, feature),
     wasRevived,
     load: (shard: ShardId, step: LoadStep, context: RequestContext): Promise<unknown> =>
       open(shard, context).then(({ namespace, call }) => namespace.load(step, call)),

@@ -1,9 +1,7 @@
-import { hasFeature } from "../../../cluster/feature-level.ts";
 import type { ShardId } from "../../../cluster/types.ts";
 import { isRestoring } from "../../../storage/commands/restore-commands.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import { type NamespaceLoadRequest, restoreIncomplete } from "../../base/api/restores.ts";
-import { requireFeature } from "../../data/keyspace/shard-rules.ts";
 import type { NodeCore } from "../../routing/node-core.ts";
 import { readMark } from "./marks.ts";
 import type { NamespaceWork } from "./namespace-work.ts";
@@ -20,10 +18,8 @@ export async function loadNamespace(
   work: NamespaceWork,
   request: NamespaceLoadRequest,
 ): Promise<ShardId | null> {
-  const { router, env } = core;
   const { run, step } = request;
   const [head] = request.records;
-  requireFeature(router, "namespaces", "a namespace");
   let attempt: number | null = null;
   if (run === null) {
     const mark = await readMark(core);
@@ -41,13 +37,12 @@ export async function loadNamespace(
     }
     const mark = await attempts.continue(run, request.records);
     // A standby passes its attempt number as a fencing token: namespaces refuse lower ones.
-    const isFenced = mark.standby && hasFeature(router.table.featureLevel, "standby_steps");
-    attempt = isFenced ? mark.attempt : null;
+    attempt = mark.standby ? mark.attempt : null;
   }
   const shard = await work.step(request, attempt);
   if (step === "end" && head?.type === "namespace") {
     const detail = `the namespace ${head.name} is loaded, with ${head.keys} keys`;
-    env.onEvent({ kind: "restore_ended", detail, isShared: true });
+    core.env.onEvent({ kind: "restore_ended", detail, isShared: true });
   }
   return shard;
 }

@@ -64,7 +64,7 @@ export class NamespaceWork {
       throw new ServiceError("bad_request", "only the step load takes leases and keys");
     }
     const found = await this.#find(head.name);
-    const mayRestart = run === null && this.#loader.has("restarted_loads");
+    const mayRestart = run === null;
     if (attempt !== null && (!mayRestart || attempt > this.#loader.epoch())) {
       throw new ServiceError("bad_request", "attempt must be the answer of the step check");
     }
@@ -76,7 +76,7 @@ export class NamespaceWork {
     if (step === "check" || step === "begin") {
       // A whole restore has checked the namespaces before, and continues its own loads.
       if (found !== undefined && run === null) {
-        await this.#refuseUsed(found, step === "check" ? mayRestart : attempt !== null);
+        await this.#refuseUsed(found, step === "check" || attempt !== null);
       }
       if (step === "check") {
         return found?.id ?? null;
@@ -256,7 +256,7 @@ export class NamespaceWork {
       }
       if (namespace.name !== recreatedName) {
         await this.delete([{ id, namespace }]);
-      } else if (this.#loader.has("standby_steps")) {
+      } else {
         await this.#send(id, { type: "load_fenced", attempt: barred, step: null });
       }
       settled.push({ shard: id, name: namespace.name, keys: status.keys });
@@ -277,13 +277,13 @@ export class NamespaceWork {
   }
 
   #endOf(revision: number, keys: number): FencedStep {
-    return { type: "load_end", revision, ...(this.#loader.has("counted_loads") && { keys }) };
+    return { type: "load_end", revision, keys };
   }
 
   async #probeBarred(shard: ShardId, attempt: number): Promise<boolean> {
-    const mayBe = this.#loader.wasRevived(shard) && this.#loader.has("standby_steps");
     return (
-      mayBe && (await this.#send(shard, { type: "load_fenced", attempt, step: null })) !== null
+      this.#loader.wasRevived(shard) &&
+      (await this.#send(shard, { type: "load_fenced", attempt, step: null })) !== null
     );
   }
 
@@ -339,7 +339,7 @@ export class NamespaceWork {
     const { id } = found?.namespace.isOpen === true ? found : await put(found ? {} : settings);
     await this.#load(head, id, { type: "load_begin" });
     // Record the load in the map: to a replica that missed it, the namespace would look unused.
-    if (this.#loader.has("noted_loads") && found?.namespace.hasLoad !== true) {
+    if (found?.namespace.hasLoad !== true) {
       await this.#writes.track(this.#loader.admin.noteLoad(id, this.#context.deadlineMs));
     }
     const isSame =

@@ -20,7 +20,7 @@ export function closureAfter(
   if (action === "force_open" || action === "overrule") {
     return { ...next, phase: "opening", standbyId: "", final: null };
   }
-  // The command of release 0.5.0 would report that the standby has every change.
+  // A switchover would report that the standby has every change.
   if (isAfterPromotion(now)) {
     throw clusterRefuses(
       "`flotilla promote` has replaced this cluster, and its successor may lack its last writes; see `flotilla status`",

@@ -2,7 +2,6 @@
  * The state machine of the mark, as pure functions. Each returns its argument if a request is a
  * repetition, and throws if another attempt has taken over. README.md has the table of its phases.
  */
-import type { FeatureLevel } from "../../../cluster/feature-level.ts";
 import { jumpMin } from "../../../cluster/jumps.ts";
 import { Revision } from "../../../cluster/types.ts";
 import { standbyBackupId } from "../../../storage/backup/records/records.ts";
@@ -30,7 +29,7 @@ import { superseded } from "./shard-work.ts";
 export function standbyMark(
   now: RestoreMark | null,
   request: StandbyRequest,
-  { era, atMs, level }: Readonly<{ era: number; atMs: number; level: FeatureLevel }>,
+  { era, atMs }: Readonly<{ era: number; atMs: number }>,
 ): Omit<RestoreMark, "step"> {
   const { run, previousRun, place } = request;
   const before = placeOf(now);
@@ -40,19 +39,18 @@ export function standbyMark(
     throw clusterRefuses(detail);
   }
   const isNew = now.run !== run;
-  const mayReplace = previousRun === null ? place === null : previousRun === (now.run || noRun);
+  const mayReplace = previousRun === (now.run || noRun);
   if ((isNew && !mayReplace) || (place !== null && now.phase !== "loading")) {
     throw superseded();
   }
   // Neither a repeated step nor a late report may take the place back.
   const { applied = 0, applying = 0 } = before ?? {};
-  const isRepeated = previousRun !== null && previousRun !== run;
+  const isRepeated = previousRun !== run;
   const isLate = place !== null && (place.applied < applied || place.applying < applying);
   if (!isNew && (isRepeated || isLate)) {
     return now;
   }
-  const summary =
-    place && (before === null || isWhole(place)) ? summaryOf(request, atMs, level) : null;
+  const summary = place && (before === null || isWhole(place)) ? summaryOf(request, atMs) : null;
   const pointMs = summary?.takenAtMs ?? before?.pointMs ?? 0;
   const kept = {
     ...(before as StandbyProgress),

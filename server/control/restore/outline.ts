@@ -2,13 +2,9 @@
  * The outline of a backup is its first and last record, its users and roles, and the first record
  * of each namespace. From it, this file derives the revision and the users of the restored cluster.
  */
-import {
-  type FeatureLevel,
-  firstFeatureLevel,
-  newestFeatureLevel,
-} from "../../../cluster/feature-level.ts";
+import { newestFeatureLevel } from "../../../cluster/feature-level.ts";
 import { jumped, revisionOfClock } from "../../../cluster/jumps.ts";
-import { type NodeId, recoveryJump, Revision } from "../../../cluster/types.ts";
+import { recoveryJump, Revision } from "../../../cluster/types.ts";
 import {
   hasAdministrator,
   objectionToRestored,
@@ -18,15 +14,12 @@ import {
   accessLimits,
   type AccessState,
   adminRole,
-  hasSettings,
   type User,
 } from "../../../storage/access/access.ts";
 import type { RestoredAccess } from "../../../storage/commands/restore-commands.ts";
 import { clusterRefuses, ServiceError } from "../../base/api/errors.ts";
 import type { Principal } from "../../base/api/principal.ts";
 import { restoreNames, type RestoreRequest } from "../../base/api/restores.ts";
-import { requireFeature } from "../../data/keyspace/shard-rules.ts";
-import type { NodeCore } from "../../routing/node-core.ts";
 
 /**
  * Distance between the last revision of a backup and the first of the restored cluster, if the
@@ -40,19 +33,6 @@ const revisionMax = 2 ** 52;
 const administrator = "restore-admin";
 
 /**
- * Returns the feature level that decides how revisions jump. If these nodes all support a higher
- * one than the map has, the cluster is about to reach it, or a recovery has lost its rise.
- */
-export function levelOfJump(
-  { meta, levelOf }: NodeCore,
-  nodes: readonly NodeId[] = meta.map?.nodes.map(({ id }) => id) ?? [],
-): FeatureLevel {
-  const levels = nodes.map((id) => levelOf(id) ?? firstFeatureLevel);
-  const supported = Math.min(newestFeatureLevel, ...levels);
-  return Math.max(meta.map?.featureLevel ?? firstFeatureLevel, supported);
-}
-
-/**
  * Returns the facts about a backup that the mark keeps.
  *
  * @param used the revision to which this cluster has jumped last
@@ -60,7 +40,6 @@ export function levelOfJump(
 export function summaryOf(
   { outline, minRevision = 0 }: Pick<RestoreRequest, "outline" | "minRevision">,
   atMs: number,
-  level: FeatureLevel = newestFeatureLevel,
   used = 0,
 ) {
   const [begin] = outline;
@@ -76,7 +55,7 @@ export function summaryOf(
     const detail = `the backup is of a newer release, with the feature level ${begin.featureLevel}; upgrade this cluster first`;
     throw clusterRefuses(detail);
   }
-  const [now, then] = [revisionOfClock(atMs, level), revisionOfClock(begin.takenAtMs, level)];
+  const [now, then] = [revisionOfClock(atMs), revisionOfClock(begin.takenAtMs)];
   // The age keeps two restores apart if the backup is ahead of the clock.
   const gap = revisionGap + (then > 0 ? Math.max(0, now - then) : 0);
   const revision = Revision(
@@ -131,16 +110,6 @@ export function accessOf(
     );
   }
   return { isOn, roles, users };
-}
-
-/** Throws if users have login rules or limits that some nodes of the cluster could not read. */
-export function requireSettingsFeature(
-  map: { featureLevel: FeatureLevel },
-  outline: RestoreRequest["outline"],
-): void {
-  if (outline.some((each) => each.type === "user" && hasSettings(each.user))) {
-    requireFeature(map, "user_terms", "a user with login rules or a limit");
-  }
 }
 
 /** Drops the tokens and login rules of a user, because some may have been deleted since. */

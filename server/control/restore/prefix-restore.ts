@@ -1,4 +1,3 @@
-import { hasFeature } from "../../../cluster/feature-level.ts";
 import { counted } from "../../../cluster/plural.ts";
 import type { BackupRecord } from "../../../storage/backup/records/records.ts";
 import { isRestoring } from "../../../storage/commands/restore-commands.ts";
@@ -12,7 +11,6 @@ import {
 import type { WritingContext } from "../../base/api/writes.ts";
 import { BurstCounter } from "../../base/runtime/bursts.ts";
 import { quoted } from "../../data/keyspace/deletion-log.ts";
-import { requireFeature } from "../../data/keyspace/shard-rules.ts";
 import type { NodeCore } from "../../routing/node-core.ts";
 import { RestoreBatches } from "./batches.ts";
 import { readMark, recoveryEra } from "./marks.ts";
@@ -50,7 +48,6 @@ export class PrefixRestore {
   async load(request: PrefixRestoreRequest, context: WritingContext): Promise<RestoreCounts> {
     const { router, meta, env } = this.#core;
     const { prefix, records, overwrites } = request;
-    requireFeature(router, "restore", "a restore");
     if (isRestoring(meta.restore) && isRestoring(await readMark(this.#core))) {
       throw restoreIncomplete(meta.restore);
     }
@@ -65,8 +62,7 @@ export class PrefixRestore {
     );
     const work = new ShardWork(router, context);
     // Only a recovery loses chunks.
-    const mayMend = this.#era > 0 && hasFeature(router.table.featureLevel, "mended_values");
-    const ids = mayMend ? await work.incomplete(records) : [];
+    const ids = this.#era > 0 ? await work.incomplete(records) : [];
     const incomplete = ids.length > 0 ? ids : undefined;
     if (request.isDryRun) {
       return work.compare(loads, incomplete);

@@ -4,7 +4,6 @@
  * Settlement reconciles them: it completes the restore if any shard has opened with restored keys,
  * because clients may have written there, and abandons it otherwise. README.md lists the cases.
  */
-import { hasFeature } from "../../../cluster/feature-level.ts";
 import { cutOff, isActive, isRingChange } from "../../../cluster/sharding/reconfiguration.ts";
 import { isDataShard } from "../../../cluster/sharding/shard-changes.ts";
 import { metaShard, Revision, type ShardId } from "../../../cluster/types.ts";
@@ -33,7 +32,7 @@ import { type ShardProgress, ShardWork } from "./shard-work.ts";
 /**
  * The result of a round.
  *
- * - `unknown`: a shard has not reported its stage. A leader of an older release never does.
+ * - `unknown`: a shard has not reported its stage.
  * - `closed`: the restored keys wait for their users, or for an administrator.
  */
 type Outcome = "settled" | "unfinished" | "unknown" | "closed";
@@ -123,7 +122,7 @@ export class Settlement {
     recovery: Recovery,
     deadlineMs: number,
   ) {
-    const { meta, router } = this.#core;
+    const { meta } = this.#core;
     const { term } = recovery;
     const isMetaRevived = recovery.shards.some(({ shard }) => shard === metaShard);
     const known = seen?.attempt ?? 0;
@@ -146,9 +145,7 @@ export class Settlement {
     if (seen !== null && awaitsRestore(seen) && phase === "withdrawing") {
       return this.#advance(seen, { attempt: term + 1 });
     }
-    const { featureLevel } = router.table;
-    const staysClosed = seen?.phase === "loading" && hasFeature(featureLevel, "standby_steps");
-    if (phase === "discarding" && staysClosed && seen.standby !== undefined) {
+    if (phase === "discarding" && seen?.phase === "loading" && seen.standby !== undefined) {
       // The replicator applies what the standby has lost. The attempt is one after the recovery.
       const standby = { ...seen.standby, applied: 0 };
       return changeMark(this.#core, (now) => {

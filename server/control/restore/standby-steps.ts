@@ -3,7 +3,6 @@
  * higher attempt. It is recorded in the mark first, and then all shards are told to refuse earlier
  * attempts. So a late request of an earlier step cannot change the standby.
  */
-import { hasFeature } from "../../../cluster/feature-level.ts";
 import { blockOf } from "../../../storage/backup/records/records.ts";
 import { isWhole, type RestoreMark } from "../../../storage/commands/restore-commands.ts";
 import { ServiceError } from "../../base/api/errors.ts";
@@ -16,7 +15,6 @@ import {
 } from "../../base/api/restores.ts";
 import type { RequestContext } from "../../base/api/service.ts";
 import type { WritingContext } from "../../base/api/writes.ts";
-import { requireFeature } from "../../data/keyspace/shard-rules.ts";
 import type { NodeCore } from "../../routing/node-core.ts";
 import type { RestoreAttempts } from "./attempts.ts";
 import { checkCapacityOf } from "./capacity.ts";
@@ -24,7 +22,6 @@ import { readMark, recoveryEra } from "./marks.ts";
 import type { NamespaceLoader } from "./namespace-loader.ts";
 import { NamespaceWork } from "./namespace-work.ts";
 import { noRun, standbyMark } from "./next-mark.ts";
-import { levelOfJump, requireSettingsFeature } from "./outline.ts";
 import { ShardWork } from "./shard-work.ts";
 
 const userTypes: ReadonlySet<string> = new Set(["access", "role", "user"]);
@@ -49,7 +46,6 @@ export class StandbySteps {
   /** Lists what the standby has. */
   async contents(request: ContentsRequest, context: RequestContext): Promise<ContentsPage> {
     const { router } = this.#core;
-    requireFeature(router, "standby_steps", "the difference of a standby");
     await this.#attempts.continue(request.run, []);
     // A recovery may have lost chunks of a value whose key it has kept.
     return request.namespace === null
@@ -68,14 +64,9 @@ export class StandbySteps {
   async make(asked: StandbyRequest, context: WritingContext): Promise<StandbyState> {
     const { router, env } = this.#core;
     const { run, previousRun, outline, size } = asked;
-    requireFeature(router, previousRun === null ? "standby" : "standby_steps", "a standby");
-    requireSettingsFeature(router, outline);
-    if (asked.hasDiverged || asked.place?.stamp !== undefined) {
-      requireFeature(router, "standby_descent", "the stamp or the divergence of a standby");
-    }
     const namespaces = new NamespaceWork(this.#loader, context);
-    const isReport = previousRun === null ? asked.place !== null : previousRun === run;
-    const place = isReport || previousRun === null ? null : asked.place;
+    const isReport = previousRun === run;
+    const place = isReport ? null : asked.place;
     // The namespaces are listed before the mark is read, so a late request cannot delete those of a
     // later step.
     const unwanted = place === null ? [] : await namespaces.unwanted(outline);
@@ -89,8 +80,7 @@ export class StandbySteps {
       : null;
     // If the segments have left a namespace incomplete, only a difference can repair it.
     const request = defect && place ? { ...asked, place: { ...place, applied: 0 } } : asked;
-    const level = levelOfJump(this.#core);
-    const markOptions = { era: recoveryEra(this.#core), atMs: env.wallClock(), level };
+    const markOptions = { era: recoveryEra(this.#core), atMs: env.wallClock() };
     const mark = await this.#attempts.change(
       (now) => standbyMark(now, request, markOptions),
       this.#usersAfter(request),
@@ -101,12 +91,10 @@ export class StandbySteps {
       const shards = new ShardWork(router, context);
       await shards.stage(mark, "loading");
       // A difference may take writes back, whose retries must not be told that they were applied.
-      if (place?.applied === 0 && hasFeature(router.table.featureLevel, "fed_answers")) {
+      if (place?.applied === 0) {
         await shards.discardAnswers(mark);
       }
-      if (hasFeature(router.table.featureLevel, "standby_steps")) {
-        await namespaces.fence(mark.attempt);
-      }
+      await namespaces.fence(mark.attempt);
     }
     if (defect !== null) {
       throw defect;
@@ -119,8 +107,7 @@ export class StandbySteps {
     if (place === null || !isWhole(place) || previousRun === run) {
       return {};
     }
-    // A replicator of release 0.3.0 sends no users, so those that are kept go out of date.
-    const records = previousRun === null ? [] : outline.filter(({ type }) => userTypes.has(type));
+    const records = outline.filter(({ type }) => userTypes.has(type));
     const users = Buffer.concat(records.map(blockOf));
     return users.equals(this.#core.meta.standbyUsers) ? {} : { users };
   }

@@ -3,7 +3,6 @@
  * the mark (the meta shard's record of the restore) before the shards enter it, so any node can
  * retry any request. Users and roles come last, in the entry that ends the restore. See README.md.
  */
-import { hasFeature } from "../../../cluster/feature-level.ts";
 import { isActive, isRingChange } from "../../../cluster/sharding/reconfiguration.ts";
 import { revisionOfClock } from "../../../cluster/jumps.ts";
 import {
@@ -21,7 +20,6 @@ import {
 import { clusterRefuses, type ServiceError } from "../../base/api/errors.ts";
 import type { RestoreBegun, RestoreCounts, RestoreRequest } from "../../base/api/restores.ts";
 import type { WritingContext } from "../../base/api/writes.ts";
-import { requireFeature } from "../../data/keyspace/shard-rules.ts";
 import type { NodeCore } from "../../routing/node-core.ts";
 import { RestoreBatches } from "./batches.ts";
 import { type FinishConditions, finishConditions } from "./finish-conditions.ts";
@@ -29,7 +27,7 @@ import { lineageOf, recoveryEra } from "./marks.ts";
 import type { NamespaceLoader } from "./namespace-loader.ts";
 import { NamespaceWork } from "./namespace-work.ts";
 import { abandoned, attemptAfter, ownOf, raised, refuseOtherRecords } from "./next-mark.ts";
-import { accessOf, levelOfJump, requireSettingsFeature, summaryOf } from "./outline.ts";
+import { accessOf, summaryOf } from "./outline.ts";
 import { checkCapacityOf } from "./capacity.ts";
 import { ShardWork, superseded } from "./shard-work.ts";
 import { followsSuccessor } from "./next-closure.ts";
@@ -50,11 +48,9 @@ export class WholeRestore {
 
   async begin(request: RestoreRequest, context: WritingContext): Promise<RestoreBegun> {
     const { router, meta, env } = this.#core;
-    requireFeature(router, "restore", "a restore");
-    requireSettingsFeature(router, request.outline);
     const found = await this.#attempts.settledMark(context);
     const used = isRestoring(found) ? 0 : this.#loader.lastJump();
-    const summary = summaryOf(request, env.wallClock(), levelOfJump(this.#core), used);
+    const summary = summaryOf(request, env.wallClock(), used);
     refuseLateMinimum(found, request);
     const present = this.#keptAccess();
     const { isOn, users, roles } = accessOf(request, present, context.principal, env.wallClock());
@@ -68,11 +64,7 @@ export class WholeRestore {
       followsSuccessor(meta.closure, request, meta.backups.promotions?.known ?? []);
     const isReplicator =
       summary.backupId === standbyBackupId && !request.isAfterPromotion && !keepsKeys;
-    if (
-      isReplicator &&
-      isPromoted(found) &&
-      hasFeature(router.table.featureLevel, "standby_steps")
-    ) {
+    if (isReplicator && isPromoted(found)) {
       const detail =
         "this cluster has been promoted, and serves clients; nothing was changed. Stop the service that runs the replicator. To make an empty cluster a standby again, add --after-promotion";
       throw clusterRefuses(detail);
@@ -122,8 +114,7 @@ export class WholeRestore {
 
   /** Records whether the backup has users, so that a recovery does not open keys without them. */
   #usersRecordOf(backupId: string, isOn: boolean): { users?: Uint8Array } {
-    const isKept = hasFeature(this.#core.router.table.featureLevel, "standby_steps");
-    return isKept && backupId !== standbyBackupId
+    return backupId !== standbyBackupId
       ? { users: blockOf({ type: "access", isOn, epoch: 0 }) }
       : {};
   }
@@ -205,15 +196,13 @@ export class WholeRestore {
 
   /** Returns the stamp of the segment whose locks count, or null if the cluster takes no locks. */
   #stampOfLocks({ standby }: RestoreMark): string | null {
-    const { featureLevel } = this.#core.router.table;
-    return standby && hasFeature(featureLevel, "moved_locks") ? (standby.stamp ?? "") : null;
+    return standby ? (standby.stamp ?? "") : null;
   }
 
   async finish(request: RestoreRequest, context: WritingContext): Promise<void> {
-    const { router, meta, env } = this.#core;
+    const { meta, env } = this.#core;
     const mark = await this.#attempts.read();
     const conditions = finishConditions(mark, request, meta.standbyUsers, env.wallClock());
-    requireSettingsFeature(router, conditions.users);
     const users = { ...request, outline: conditions.users };
     if (request.isDryRun) {
       return void accessOf(users, this.#keptAccess(), context.principal, env.wallClock());
@@ -256,7 +245,7 @@ export class WholeRestore {
     if (stamp !== null) {
       await work.endOtherLocks(loading.attempt, stamp);
     }
-    const ofClock = revisionOfClock(env.wallClock(), levelOfJump(this.#core));
+    const ofClock = revisionOfClock(env.wallClock());
     const mark = await this.#attempts.change((now) =>
       raised(ownOf(now, loading), ofClock, request.minRevision ?? 0),
     );

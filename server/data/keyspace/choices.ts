@@ -1,4 +1,3 @@
-import { hasFeature } from "../../../cluster/feature-level.ts";
 import type { IdempotencyKey } from "../../../storage/commands/commands.ts";
 import type { Choices } from "../../base/api/service.ts";
 import type { Gatekeeper } from "./gatekeeper.ts";
@@ -10,16 +9,13 @@ export interface KeyedChoices extends Choices {
   key(): IdempotencyKey;
 }
 
-/**
- * Returns the steps of a request on a prefix. Returns null if the request has no Idempotency-Key,
- * or if the cluster cannot keep choices yet.
- */
+/** Returns the steps of a request on a prefix, or null if it has no Idempotency-Key. */
 export function choicesOf(
   gatekeeper: Gatekeeper,
   prefix: Uint8Array,
   idempotency: IdempotencyKey | null,
 ): KeyedChoices | null {
-  if (idempotency === null || !hasFeature(gatekeeper.map.featureLevel, "kept_choices")) {
+  if (idempotency === null) {
     return null;
   }
   let step = 0;

@@ -1,4 +1,3 @@
-import { hasFeature } from "../../../cluster/feature-level.ts";
 import type { ShardId } from "../../../cluster/types.ts";
 import { isBatched } from "../../../storage/commands/batch-command.ts";
 import type { CommandOutcome } from "../../../storage/commands/commands.ts";
@@ -72,12 +71,11 @@ export function groupsOf<W extends IndependentWrite>(
   map: ShardMap,
   all: readonly W[],
 ): readonly Group<W>[] {
-  const mayShare = hasFeature(map.featureLevel, "batch_commands");
   const groups: Group<W>[] = [];
   const open = new Map<ShardId, Group<W>>();
   for (const write of all) {
     const { command } = write;
-    if (!mayShare || !isBatched(command)) {
+    if (!isBatched(command)) {
       groups.push({ writes: [write], bytes: 0 });
       continue;
     }

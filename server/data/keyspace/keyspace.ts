@@ -1,4 +1,3 @@
-import { hasFeature } from "../../../cluster/feature-level.ts";
 import type { Revision, ShardId } from "../../../cluster/types.ts";
 import type { IdempotencyKey } from "../../../storage/commands/commands.ts";
 import type { Query, QueryResultOf } from "../../../storage/commands/queries.ts";
@@ -46,7 +45,6 @@ import { waitForKey, type WaitRequest } from "./long-poll.ts";
 import { commandOf, type CommandRequest } from "./operations.ts";
 import { RightsMonitor } from "./rights-monitor.ts";
 import { type CommandAnswer, successOf } from "./results.ts";
-import { requireFeature } from "./shard-rules.ts";
 import type { LargeValues } from "./large-values.ts";
 import { type MomentRouter, Moments } from "./moments.ts";
 import { type PageRouter, Pages } from "./pages.ts";
@@ -119,15 +117,6 @@ export class Keyspace {
     this.#pages = new Pages(options.router, this.#moments, options.clock);
   }
 
-  /**
-   * Whether puts and failures may use the feature `job_starts`. A node that has no map yet assumes
-   * so, because a command of too high a level is refused, and not misunderstood.
-   */
-  get hasJobStarts(): boolean {
-    const { router } = this.#options;
-    return !router.hasTable || hasFeature(this.#gatekeeper.map.featureLevel, "job_starts");
-  }
-
   /** Names the history to which the positions of a new watch belong; see `encodePositions`. */
   get lineage(): string {
     const mark = this.#options.restore();
@@ -138,12 +127,6 @@ export class Keyspace {
   /** A short form of the cluster's id, or null while this node has no map. */
   get clusterTag(): string | null {
     return this.#options.clusterId()?.slice(0, clusterTagLength) ?? null;
-  }
-
-  /** The tag for new watch ids and cursors. It is empty while a node may not understand it. */
-  get writtenTag(): string {
-    const tag = this.clusterTag;
-    return tag !== null && hasFeature(this.#gatekeeper.map.featureLevel, "cluster_tags") ? tag : "";
   }
 
   /** Returns the options for the calls of one listener; see `ListenerParts`. */
@@ -180,15 +163,9 @@ export class Keyspace {
     return successOf<Request["type"]>(request.type, call.saw(served), this.limits.valueBytesMax);
   }
 
-  /** Returns null without an Idempotency-Key, and below the level of `keyed_routes`. */
-  async keyed(idempotency: IdempotencyKey | null, call: Call): Promise<KeyedRequest | null> {
-    if (idempotency === null) {
-      return null;
-    }
-    await this.#gatekeeper.readiness.wait(call.context());
-    return hasFeature(this.#gatekeeper.map.featureLevel, "keyed_routes")
-      ? new KeyedRequest(this.#gatekeeper, idempotency, call)
-      : null;
+  /** Returns null without an Idempotency-Key. */
+  keyed(idempotency: IdempotencyKey | null, call: Call): KeyedRequest | null {
+    return idempotency && new KeyedRequest(this.#gatekeeper, idempotency, call);
   }
 
   /** Begins to gather the writes of several calls; see `WriteCoalescer`. */
@@ -199,12 +176,7 @@ export class Keyspace {
   /** Lets the shard of `key` forget the answer that it keeps for an idempotency key. */
   async acknowledge(key: Uint8Array, idempotencyKey: string, call: Call): Promise<void> {
     checkedKey(key, this.limits);
-    await this.#gatekeeper.readiness.wait(call.context());
-    // A cluster without this feature needs no acknowledgements: it drops old answers when it has
-    // too many.
-    if (hasFeature(this.#gatekeeper.map.featureLevel, "kept_answers")) {
-      await this.execute({ type: "acknowledge", key, idempotencyKey }, call);
-    }
+    await this.execute({ type: "acknowledge", key, idempotencyKey }, call);
   }
 
   /** Runs one read with the requested consistency. Throws at once if no key can have this name. */
@@ -254,7 +226,6 @@ export class Keyspace {
   /** Begins to list a range of keys in byte order. Each key may be of another moment. */
   async scan(request: ScanRequest, call: Call): Promise<Listing> {
     await this.#gatekeeper.readiness.wait(call.context());
-    requireFeature(this.#gatekeeper.map, request.reverse ? "list_modes" : null, "a reverse list");
     const limit = Math.min(request.limit, this.limits.pageItemsMax);
     const bytesMax = Math.min(request.bytesMax, this.limits.pageBytesMax);
     return new Listing(this.#gatekeeper, { ...request, limit, bytesMax }, call);
@@ -271,7 +242,6 @@ export class Keyspace {
   /** Counts the first keys of a range at one moment: that of the request, or now. */
   async count(request: ScanRequest, call: Call): Promise<CountPage> {
     await this.#gatekeeper.readiness.wait(call.context());
-    requireFeature(this.#gatekeeper.map, "list_modes", "counting keys");
     if (request.delimiter === null && request.partial === undefined) {
       const range = { ...request, ...rangeOf(request.prefix, request.start, request.end) };
       return this.#pages.read(range, call, (each) => countKeys(this.#gatekeeper, each, call));
@@ -284,7 +254,6 @@ export class Keyspace {
   async atMoment(request: SnapshotRequest, call: Call): Promise<ScanRequest> {
     const context = call.context();
     await this.#gatekeeper.readiness.wait(context);
-    requireFeature(this.#gatekeeper.map, "closed_revisions", "a list of one moment");
     await this.#gatekeeper.checkQuery({ ...request, type: "scan" }, context);
     if (request.tag !== undefined && request.tag !== this.clusterTag) {
       throw snapshotExpired("the cluster has been replaced");
@@ -338,13 +307,6 @@ export class Keyspace {
     }
     const all = { type: "prefix", prefix: new Uint8Array(0) } as const;
     const filter = selectors.length === 0 ? all : combine(selectors);
-    if (filter.type === "any_of") {
-      requireFeature(
-        this.#gatekeeper.map,
-        "watch_selectors",
-        "a watch of several keys or prefixes",
-      );
-    }
     call.becomeWatcher();
     const pacing = { part: () => call.part(), nextSlice: () => call.nextSlice() };
     return this.#gatekeeper.watch(

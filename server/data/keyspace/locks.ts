@@ -1,4 +1,3 @@
-import { hasFeature } from "../../../cluster/feature-level.ts";
 import type { CommandOutcome, LockParty } from "../../../storage/commands/commands.ts";
 import { lockListBytes, locksBytes, type NamedLock } from "../../../storage/commands/queries.ts";
 import { ServiceError } from "../../base/api/errors.ts";
@@ -69,9 +68,7 @@ export async function listLocks(
   { prefix, start, limit, consistency }: LockListRequest,
   call: Call,
 ): Promise<LockPage> {
-  const hasPages = hasFeature(gatekeeper.map.featureLevel, "lock_pages");
-  const first = start ?? (hasPages ? prefix : null);
-  const query = { type: "locks", prefix, start: first, limit: limit + 1 } as const;
+  const query = { type: "locks", prefix, start: start ?? prefix, limit: limit + 1 } as const;
   const { lastMove } = gatekeeper.map;
   const answers = await Promise.all(
     gatekeeper.map.shardsOf(prefix).map(async (shard) => {
@@ -88,6 +85,6 @@ export async function listLocks(
   const ends = new Set(shortened.map((list) => list.at(-1)));
   const all = lists.flat().sort((a, b) => Buffer.compare(a.name, b.name));
   const count = all.findIndex((lock, at) => at === limit || ends.has(lock));
-  const next = hasPages ? (all[count]?.name ?? null) : null;
+  const next = all[count]?.name ?? null;
   return { locks: count < 0 ? all : all.slice(0, count), more: count >= 0, next };
 }

@@ -1,4 +1,3 @@
-import { hasFeature } from "../../../cluster/feature-level.ts";
 import type { LogIndex, ShardId } from "../../../cluster/types.ts";
 import type { QueryResultOf, ScanItem } from "../../../storage/commands/queries.ts";
 import { keyAfter } from "../../../storage/disk/key-ranges.ts";
@@ -19,9 +18,9 @@ export interface ScanRange {
   /** The first key after the range. Null: the range has no end. */
   readonly end: Uint8Array | null;
   readonly keysOnly: boolean;
-  /** Begins with the last key. Needs the feature `list_modes`. */
+  /** Begins with the last key. */
   readonly reverse?: boolean;
-  /** Asks for the TTL groups of the keys. They are left out while older nodes run. */
+  /** Asks for the TTL groups of the keys. */
   readonly withGroups?: true;
   /** Number of keys that the caller expects to read. */
   readonly limit: number;
@@ -352,7 +351,6 @@ export class MergedScan {
   /** Reads the first keys within the bounds of a part. */
   async #ask(part: ShardPart, limit: number): Promise<QueryResultOf<"scan">> {
     const { keysOnly, withGroups, consistency, pageStart } = this.#range;
-    const hasGroups = hasFeature(this.#gatekeeper.map.featureLevel, "listed_groups");
     const value = await this.#gatekeeper.queryShard(
       part.shard,
       {
@@ -362,7 +360,7 @@ export class MergedScan {
         limit,
         bytesMax: this.#chunkBytes,
         keysOnly,
-        withGroups: hasGroups ? withGroups : undefined,
+        withGroups,
         at: this.#range.moment?.revision,
         mode: this.#range.reverse ? "reverse" : undefined,
         since: pageStart?.positions.get(part.shard),

@@ -1,39 +1,14 @@
-import { type Feature, hasFeature } from "../../../cluster/feature-level.ts";
 import { assert } from "../../../cluster/assert.ts";
-import { featureOf, keysOf } from "../../../storage/commands/command-table.ts";
+import { keysOf } from "../../../storage/commands/command-table.ts";
 import type { Command, Fence } from "../../../storage/commands/commands.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import type { Router } from "../../routing/router.ts";
 
 /** The part of the router that knows the cluster map. Throws `starting` while it has none. */
-export type ShardMap = Pick<
-  Router,
-  "featureLevel" | "shardOf" | "shardsOf" | "lastMove" | "pauseForMove"
->;
+export type ShardMap = Pick<Router, "shardOf" | "shardsOf" | "lastMove" | "pauseForMove">;
 
-/**
- * Throws if the cluster does not have a feature yet, because some of its nodes run an earlier
- * release. `what` names the operation that needs the feature.
- */
-export function requireFeature(
-  map: Pick<ShardMap, "featureLevel">,
-  feature: Feature | null,
-  what: string,
-): void {
-  if (feature !== null && !hasFeature(map.featureLevel, feature)) {
-    throw new ServiceError(
-      "upgrade_pending",
-      `${what} needs the feature ${feature}, which works only when every node of the cluster runs the new release; see docs/upgrade.md`,
-    );
-  }
-}
-
-/**
- * Returns the name that decides the shard of a command. Throws if the cluster cannot apply the
- * command: it lacks a feature, or the command's names are on several shards.
- */
+/** Returns the name that decides the shard of a command. Throws if its names are on several. */
 export function routingKeyOf(map: ShardMap, command: Command): Uint8Array {
-  requireFeature(map, featureOf(command), `this ${command.type}`);
   return firstOfOneShard(map, keysOf(command));
 }
 

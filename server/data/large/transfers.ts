@@ -13,7 +13,6 @@ import type {
 } from "../keyspace/large-values.ts";
 import { anyValueBytesMax, checkSizes, type SizeLimits } from "../keyspace/limits.ts";
 import { conditionFailed } from "../keyspace/results.ts";
-import { requireFeature } from "../keyspace/shard-rules.ts";
 import { Download } from "./download.ts";
 import type { TransferOptions } from "./retries.ts";
 import { tooLarge, Upload } from "./upload.ts";
@@ -79,7 +78,6 @@ export class Transfers implements LargeValues {
       throw tooLarge(bytesMax);
     }
     await this.check(request.put, call, idempotency);
-    requireFeature(this.#gatekeeper.map, "large_values", "a value of this size");
     if (announcedBytes >= checkedBytesMin) {
       await checkRoom(announcedBytes);
     }

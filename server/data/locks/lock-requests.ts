@@ -1,4 +1,3 @@
-import { hasFeature } from "../../../cluster/feature-level.ts";
 import { type NodeId, Revision } from "../../../cluster/types.ts";
 import type {
   Command,
@@ -16,7 +15,7 @@ import type { LockPlace, LockWakeups } from "../watch/lock-wakeups.ts";
 /** The parts of a node that `LockRequests` uses. */
 export interface LockRequestsOptions {
   readonly node: {
-    readonly router: Pick<Router, "execute" | "featureLevel">;
+    readonly router: Pick<Router, "execute">;
     readonly watches: { readonly wakeups: Pick<LockWakeups, "wait"> };
   };
   /** Identifies this run of the node's process. `incarnation` changes with every start. */
@@ -154,14 +153,10 @@ class LockCommands {
    */
   get renewMs(): number {
     const { ttlMs, stays } = this.request;
-    if (!this.#hasClaims || (stays && this.#hasClaimed)) {
+    if (stays && this.#hasClaimed) {
       return ttlMs / 3;
     }
     return stays ? unrenewedTtlsMax * ttlMs : Infinity;
-  }
-
-  get #hasClaims(): boolean {
-    return hasFeature(this.#options.node.router.featureLevel, "lock_claims");
   }
 
   async acquire(): Promise<Outcome> {
@@ -179,8 +174,8 @@ class LockCommands {
       value,
       ttlMs,
       wait: stays || waitMs > 0,
-      token: this.#hasClaims ? token : null,
-      served: waitMs > 0 && this.#hasClaims ? served : null,
+      token,
+      served: waitMs > 0 ? served : null,
     });
     this.#asked = acquired.value.revision;
     return acquired;
@@ -194,9 +189,13 @@ class LockCommands {
     const { lock, owner, ttlMs } = this.request;
     this.#hasClaimed = true;
     try {
-      const claimed = this.#hasClaims
-        ? await this.#win({ type: "lock_keep_alive", lock, owner, token: this.#asked, ttlMs })
-        : await this.acquire();
+      const claimed = await this.#win({
+        type: "lock_keep_alive",
+        lock,
+        owner,
+        token: this.#asked,
+        ttlMs,
+      });
       this.#unknownOutcome = null;
       return claimed;
     } catch (error) {
@@ -220,13 +219,8 @@ class LockCommands {
     if (stays || result.type !== "lock_queued") {
       return latest;
     }
-    const asked = this.#asked;
     try {
-      await this.#cleanUp(
-        this.#hasClaims
-          ? { type: "lock_release", lock, owner, token: asked }
-          : { type: "expire", kind: "lock_waiter", key: lock, owner, deadlineRevision: asked },
-      );
+      await this.#cleanUp({ type: "lock_release", lock, owner, token: this.#asked });
     } catch (error) {
       passUnlessService(error);
       throw unknown(owner, error);

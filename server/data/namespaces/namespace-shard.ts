@@ -1,4 +1,4 @@
-import { type FeatureLevel, hasFeature } from "../../../cluster/feature-level.ts";
+import type { FeatureLevel } from "../../../cluster/feature-level.ts";
 import type { AppliedResult } from "../../../cluster/multiraft/interfaces/state-machine.ts";
 import type { ShardId } from "../../../cluster/types.ts";
 import { encodeWithSingleCopy } from "../../../storage/codec/single-copy.ts";
@@ -72,8 +72,7 @@ export class NamespaceShard {
     if (this.#options.isReplaced?.() === true && isRefusedAtGate(command)) {
       throw new Refused("writes_closed");
     }
-    const ofMap = this.#options.featureLevel();
-    const level = hasFeature(ofMap, "long_deletions") ? ofMap : undefined;
+    const level = this.#options.featureLevel();
     const encode: CommandEncoder<NamespaceCommand> = (_, request) =>
       encodeWithSingleCopy(envelopeField.write, { level, request, command });
     const write = { command, admit, encode, decode: outcomeOf };

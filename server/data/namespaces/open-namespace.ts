@@ -1,4 +1,3 @@
-import { hasFeature } from "../../../cluster/feature-level.ts";
 import type { NamespaceRecord } from "../../../cluster/sharding/namespaces.ts";
 import type { ShardId } from "../../../cluster/types.ts";
 import { isOneKey, noValue } from "../../../storage/namespace/history.ts";
@@ -226,9 +225,7 @@ export class OpenNamespace implements Namespace {
     const command = { type: "renew", id } as const;
     const rule = this.#rights.ruleOfCommand(command);
     return this.#withRule(rule, call, async (context) => {
-      const inMemory = hasFeature(this.#options.featureLevel(), "leader_renewals")
-        ? await this.#renewals.renew(id, context, call.timeoutMs)
-        : null;
+      const inMemory = await this.#renewals.renew(id, context, call.timeoutMs);
       return this.#recordWrite(
         inMemory ?? (await this.#shard.send<"done">(command, context, this.#admitting(rule))),
       );
@@ -279,10 +276,6 @@ export class OpenNamespace implements Namespace {
   async load(step: LoadStep, call: StepCall): Promise<AtRevision> {
     this.#record();
     this.#checkDisk((step.type === "load_fenced" ? step.step : step)?.type === "load");
-    if (step.type === "import_end" && !hasFeature(this.#options.featureLevel(), "import_gaps")) {
-      // Without the feature, only a compaction of the whole revision keeps watches from it.
-      step = { type: "load_end", revision: step.revision + 1 };
-    }
     const rule = this.#rights.ruleOfCommand(step);
     return this.#shard.send<"done">(step, call.step(), this.#admitting(rule));
   }

@@ -14,7 +14,6 @@ import { type Keyspace, signalsOf } from "../keyspace/keyspace.ts";
 import { checkedKey } from "../keyspace/limits.ts";
 import { judgement } from "../keyspace/operations.ts";
 import type { CommandAnswer } from "../keyspace/results.ts";
-import { requireFeature } from "../keyspace/shard-rules.ts";
 import { moveToDeadLetter, type ExhaustedJob } from "./dead-letters.ts";
 import { checkPolicy, checkQueue } from "./policy.ts";
 import type { TakeRequests } from "./take-requests.ts";
@@ -70,7 +69,6 @@ export class QueueService {
     }
     const context = call.context();
     await this.#checks.readiness.wait(context);
-    requireFeature(this.#checks.map, "kept_choices", "adding a job with an Idempotency-Key");
     // A client that may not write the key must not fill the kept answers.
     await this.#checks.check({ ...judgement, key, fence: null }, context);
     const kept = await this.#keyspace.choicesOf(prefix, idempotency)?.keep([key], context);
@@ -102,11 +100,9 @@ export class QueueService {
   ): Promise<readonly TakenKey[]> {
     checkQueue(request.prefix, this.#keyspace.limits);
     await this.#checks.readiness.wait(call.context());
-    requireFeature(this.#checks.map, "queues", "taking a key from a queue");
     if (request.policy !== undefined) {
       checkedKey(request.policy.limit?.failed ?? request.prefix, this.#keyspace.limits);
       checkPolicy(request.prefix, request.policy);
-      requireFeature(this.#checks.map, "job_states", "a take with attempts or backoff");
     }
     const choices = this.#keyspace.choicesOf(request.prefix, idempotency);
     const moveExhausted = (taken: TakenKey): Promise<void> => this.#moveExhausted(taken, call);
@@ -136,7 +132,7 @@ export class QueueService {
     idempotency: IdempotencyKey | null = null,
   ): Promise<FailedJob> {
     const lifeMs = await this.#lifeOf(command.key, call);
-    const hasPlan = isFinal || start !== null || (lifeMs !== null && this.#keyspace.hasJobStarts);
+    const hasPlan = isFinal || start !== null || lifeMs !== null;
     const planned = hasPlan ? { ...command, plan: { isFinal, start, lifeMs } } : command;
     const served = await this.#keyspace.execute(planned, call, idempotency);
     const { result, replayed } = served.value;

@@ -92,7 +92,7 @@ export async function requeue(
     throw new ServiceError("bad_request", "the key of the job must begin with the prefix in from");
   }
   // One Idempotency-Key serves all pages.
-  const keyed = (await keyspace.keyed(idempotency, call))?.part(latin1Of(start)) ?? null;
+  const keyed = keyspace.keyed(idempotency, call)?.part(latin1Of(start)) ?? null;
   const mover = { keyspace, request, call, keyed };
   if (keyed === null) {
     return { ...(await movePage(mover)), replayed: false };

@@ -21,7 +21,7 @@ export interface VersionLabel {
   readonly sha256: string;
   readonly sizeBytes: number;
   readonly serial: number | null;
-  /** Null for a state that an earlier release or `/v1/kv` has written. */
+  /** Null if the state was stored without it, as through `/v1/kv`. */
   readonly createdAtMs: number | null;
   /** Identifies the request that has brought this version back, so that it applies once. */
   readonly request: string | null;

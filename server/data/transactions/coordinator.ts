@@ -1,6 +1,5 @@
-import { hasFeature } from "../../../cluster/feature-level.ts";
 import { Revision, type ShardId } from "../../../cluster/types.ts";
-import { featureOf, keysOf } from "../../../storage/commands/command-table.ts";
+import { keysOf } from "../../../storage/commands/command-table.ts";
 import type {
   Command,
   CommandOutcome,
@@ -15,7 +14,7 @@ import { isKeyMoving, keyLocked, lockWaitMs } from "../../routing/failures.ts";
 import type { LocalReads } from "../../routing/local-reads.ts";
 import type { Router } from "../../routing/router.ts";
 import type { CoordinatedRun } from "../keyspace/gatekeeper.ts";
-import { requireFeature, type ShardMap } from "../keyspace/shard-rules.ts";
+import type { ShardMap } from "../keyspace/shard-rules.ts";
 import { answerFrom, readConsistently } from "./consistent-read.ts";
 import { proveFailure, seemsToFail } from "./early-failure.ts";
 import type { TransactionFinisher } from "./finisher.ts";
@@ -82,15 +81,11 @@ export class TransactionCoordinator {
       return null;
     }
     const { router } = this.#options;
-    if (!hasFeature(router.featureLevel, "transactions_over_shards")) {
-      return null;
-    }
     // Only the log can keep an answer.
     const isRead = command.type === "transaction" && !hasIdempotencyKey && onlyReads(command);
     if (!isRead && new Set(keysOf(command).map((key) => router.shardOf(key))).size < 2) {
       return null;
     }
-    requireFeature(router, featureOf(command), `this ${command.type}`);
     const plan = planOf(command, router);
     return (context, idempotency) => this.#run({ command, isRead }, plan, context, idempotency);
   };

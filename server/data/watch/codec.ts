@@ -13,7 +13,7 @@ import type { ShardMoves, WatchedMove } from "./moves.ts";
  *    poll   := version u8, after? position, filter, wantPrevious bool, bytesMax, waitMs, [lastMove]
  *    answer := version u8, type u8, [position, changes, [moves]]
  *
- * `lastMove` and `moves` exist only after an arc move, so nodes of earlier releases never get them.
+ * `lastMove` and `moves` exist only after an arc move.
  *
  * The transport carries them in a `ForwardRequest` of kind "watch" and in its response.
  */

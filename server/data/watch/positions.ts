@@ -73,8 +73,8 @@ export function encodePositions(
 }
 
 /**
- * Returns whether an id belongs to other logs than those of this cluster and lineage. Ids of
- * earlier releases have no tag, and count as ids of this cluster.
+ * Returns whether an id belongs to other logs than those of this cluster and lineage. A client
+ * may have stored an id without a tag, which counts as one of this cluster.
  */
 export function isForeignId(text: string, lineage: string, tag: string): boolean {
   const [first] = text.split(/[_~]/, 1);

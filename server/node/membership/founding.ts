@@ -205,7 +205,7 @@ export class Founding {
       clusterId: createHash("sha256").update(seed).digest("hex").slice(0, 32),
       featureLevel,
       nodes: hellos.map((hello) => ({
-        ...onMachine({ id: hello.nodeId }, hello.machine, featureLevel),
+        ...onMachine({ id: hello.nodeId }, hello.machine),
         instanceId: hello.instanceId,
         peerAddress: hello.peerAddress,
         httpAddress: hello.httpAddress,

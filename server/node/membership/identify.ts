@@ -1,8 +1,11 @@
+import { lowestServedLevel } from "../../../cluster/feature-level.ts";
 import type { LiveCertificate } from "../../../cluster/transport/certificate.ts";
 import { ClusterSecret } from "../../../cluster/transport/cluster-secret.ts";
 import { type PeerCredentials, peerCredentials } from "../../../cluster/transport/credentials.ts";
 import { GrpcTransport } from "../../../cluster/transport/grpc-transport.ts";
 import type { Hello } from "../../../cluster/multiraft/interfaces/transport.ts";
+import { readIdentity } from "../../../storage/directory/identity-file.ts";
+import { loadPeers } from "../../../storage/directory/peers-file.ts";
 import {
   createUnnamed,
   nameDirectory,
@@ -12,6 +15,7 @@ import { advertised } from "../../base/config/addresses.ts";
 import { certifiedId } from "../../base/config/certificates.ts";
 import { type Config, withNodeId } from "../../base/config/config.ts";
 import { blame } from "../../base/config/paths.ts";
+import { refuseOlderPeers } from "./level-check.ts";
 import { askForNodeId } from "./naming.ts";
 import type { Log } from "../../base/runtime/log.ts";
 import { pause, systemTimers } from "../../base/runtime/timers.ts";
@@ -77,13 +81,47 @@ export function helloBeforeStart(config: Config, instanceId: string): Hello {
   };
 }
 
+/**
+ * Rejects with a `MembershipRefusal` if a peer runs a release that is too old. Asks only before
+ * this release has used the data directory, and changes no file, so the node can still go back.
+ */
+export async function checkReleasesOfPeers(
+  config: Config,
+  credentials: PeerCredentials,
+): Promise<void> {
+  const identity = await readIdentity(config.data);
+  if (identity !== null && identity.featureLevel >= lowestServedLevel) {
+    return;
+  }
+  const own = helloBeforeStart(config, identity?.instanceId ?? "new");
+  const transport = new GrpcTransport({ listenAddress: "", own: () => own, credentials });
+  const request = { hello: own, proposal: null, replaces: null, joins: null };
+  const answers = await Promise.all(
+    [...(await knownAddresses(config))].map((address) =>
+      transport.hello(address, request, helloTimeoutMs).catch(() => null),
+    ),
+  );
+  await transport.stop();
+  const peers = answers.flatMap((answer) => answer?.hello ?? []);
+  refuseOlderPeers(peers.filter((it) => it.clusterId === (identity?.clusterId ?? it.clusterId)));
+}
+
+/** Returns the peer addresses of the other nodes, as far as they are known without the store. */
+export async function knownAddresses(config: Config): Promise<Set<string>> {
+  const founders = [...config.initialCluster].filter(([id]) => id !== config.nodeId);
+  const saved = await loadPeers(config.data);
+  return new Set([...founders.map(([, address]) => address), ...config.join, ...saved]);
+}
+
 async function receiveId(config: Config, log: Log) {
+  const credentials = await readCredentials(config, null);
+  await checkReleasesOfPeers(config, credentials);
   const instanceId = await createUnnamed(config.data);
   const own = helloBeforeStart(config, instanceId);
   const transport = new GrpcTransport({
     listenAddress: "",
     own: () => own,
-    credentials: await readCredentials(config, null),
+    credentials,
   });
   try {
     const nodeId = await askForNodeId({

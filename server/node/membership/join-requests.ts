@@ -8,7 +8,7 @@ import type { CensusTaker } from "../../control/recovery/census/census.ts";
 import { lastCopyObjection } from "../../control/recovery/census/last-copy.ts";
 import { LastingFailures } from "../../base/runtime/lasting-failures.ts";
 import type { NodeEnv } from "../../routing/node-core.ts";
-import { levelObjection, readerObjection, roleObjection } from "./level-check.ts";
+import { levelObjection, roleObjection } from "./level-check.ts";
 import type { MetaShard } from "../../routing/meta-shard.ts";
 
 interface JoinRequestsOptions extends Pick<NodeEnv, "log" | "clock"> {
@@ -149,8 +149,8 @@ export class JoinRequests {
     if (record === undefined || !isLost) {
       return null;
     }
-    const node = { ...record, instanceId, peerAddress, httpAddress, zone: zone || record.zone };
-    return onMachine(node, hello.machine ?? record.machine, map.featureLevel);
+    const node = { ...record, instanceId, peerAddress, httpAddress, zone };
+    return onMachine(node, hello.machine ?? record.machine);
   }
 
   #isArriving(instanceId: string): boolean {
@@ -209,9 +209,8 @@ function newcomer({ hello, joins }: HelloRequest, map: ClusterMap): NodeRecord |
     );
   }
   return (
-    levelObjection(hello, map.featureLevel) ??
-    readerObjection(hello, map.featureLevel) ?? {
-      ...onMachine({ id }, hello.machine, map.featureLevel),
+    levelObjection(hello, map.featureLevel) ?? {
+      ...onMachine({ id }, hello.machine),
       instanceId,
       peerAddress,
       httpAddress,

@@ -1,5 +1,4 @@
 import { messageOf } from "../../../cluster/errors.ts";
-import { firstFeatureLevel } from "../../../cluster/feature-level.ts";
 import type {
   Hello,
   HelloRequest,
@@ -9,7 +8,7 @@ import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
 import type { NodeId } from "../../../cluster/types.ts";
 import type { NodeEnv } from "../../routing/node-core.ts";
 import { type Founding, mapOf } from "./founding.ts";
-import { readerObjection } from "./level-check.ts";
+import { refuseOlderPeers } from "./level-check.ts";
 import { MembershipRefusal } from "./refusal.ts";
 
 /** How a node with a new data directory has become a member of its cluster. */
@@ -114,6 +113,7 @@ export class Joiner {
   async #runRound(): Promise<ClusterEntry | null> {
     const { founding, others } = this.#options;
     const responses = await this.#askAll();
+    refuseOlderPeers(responses.map(({ hello }) => hello));
     const members = responses.filter(({ hello }) => hello.clusterId !== null);
     const isFounding = members.length === 0 && this.#options.joins.length === 0;
     this.#absentFounders = isFounding ? [...this.#missing.keys()].sort() : [];
@@ -211,18 +211,13 @@ export class Joiner {
     const [newest] = informed.sort((a, b) => (b.record?.epoch ?? 0) - (a.record?.epoch ?? 0));
     const clusterId = newest?.hello.clusterId ?? null;
     if (!newest?.record || clusterId === null) {
-      const areOld = members.every((member) => member.hello.featureLevel === firstFeatureLevel);
-      return areOld ? this.#waitOrGiveUp(olderRelease(nodeId)) : null;
+      return null;
     }
     const { hello, record } = newest;
     if (record.instanceId === instanceId) {
       const { founders } = hello;
       const { epoch } = record;
       return { type: "admitted", clusterId, founders, epoch, members: newest.members };
-    }
-    const tooOld = readerObjection(this.#options.own(), record.featureLevel);
-    if (tooOld !== null) {
-      return this.#waitOrGiveUp(`cluster ${clusterId} does not add this node: ${tooOld}`);
     }
     if (record.instanceId === null) {
       return this.#joinAsNewNode(informed, clusterId, hello.nodeId);
@@ -271,9 +266,6 @@ export class Joiner {
     if (objection !== undefined) {
       return this.#waitOrGiveUp(`cluster ${clusterId} does not add this node: ${objection}`);
     }
-    if (members.every((each) => each.members.size === 0)) {
-      return this.#waitOrGiveUp(olderRelease(nodeId));
-    }
     this.#obstacle = null;
     this.#report({ clusterId }, "asking the cluster to add this node");
     return null;
@@ -318,13 +310,6 @@ export class Joiner {
       this.#options.log[level](fields, message);
     }
   }
-}
-
-function olderRelease(id: NodeId): string {
-  return (
-    `the other nodes run an older release, which cannot admit the new data directory of ${id}: ` +
-    "upgrade one of those nodes first, or start this node once with their release"
-  );
 }
 
 function unknownNode(id: NodeId, member: NodeId, clusterId: string): string {

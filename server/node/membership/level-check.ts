@@ -1,7 +1,8 @@
-import { type FeatureLevel, featureLevels, hasFeature } from "../../../cluster/feature-level.ts";
+import { type FeatureLevel, lowestServedLevel } from "../../../cluster/feature-level.ts";
 import type { Hello } from "../../../cluster/multiraft/interfaces/transport.ts";
 import type { NodeRecord } from "../../../cluster/sharding/cluster-map.ts";
 import { roleOf } from "../../../cluster/sharding/readers.ts";
+import { MembershipRefusal } from "./refusal.ts";
 
 /** Returns why a node cannot take part in a cluster of this feature level, or null. */
 export function levelObjection(node: Hello, clusterLevel: FeatureLevel): string | null {
@@ -12,12 +13,20 @@ export function levelObjection(node: Hello, clusterLevel: FeatureLevel): string 
         `start ${nodeId} with the same release as the other nodes and without --feature-level, see docs/upgrade.md`;
 }
 
-/** Returns why a node that asks to be a reader cannot join a cluster of this level, or null. */
-export function readerObjection({ role }: Hello, clusterLevel: FeatureLevel): string | null {
-  return role !== "reader" || hasFeature(clusterLevel, "readers")
+/** Returns why this node cannot run beside a peer, whatever their cluster's level is, or null. */
+export function olderPeerObjection({ nodeId, featureLevel }: Hello): string | null {
+  return featureLevel >= lowestServedLevel
     ? null
-    : `a reader needs feature level ${featureLevels.readers}, but the cluster has level ${clusterLevel}: ` +
-        "upgrade all nodes first, see docs/upgrade.md";
+    : `${nodeId} runs at feature level ${featureLevel}, and this release needs level ${lowestServedLevel}: ` +
+        "stop all nodes and then start them with this release, or first upgrade node by node to 0.8.0 without --feature-level; see docs/upgrade.md";
+}
+
+/** Throws a `MembershipRefusal` if one of these peers is too old for this node. */
+export function refuseOlderPeers(peers: readonly Hello[]): void {
+  const [objection] = peers.flatMap((peer) => olderPeerObjection(peer) ?? []);
+  if (objection !== undefined) {
+    throw new MembershipRefusal(objection);
+  }
 }
 
 /** Returns why a node cannot have the role that it asks for, or null. */

@@ -1,9 +1,5 @@
 import { isDeepStrictEqual } from "node:util";
-import {
-  type FeatureLevel,
-  firstFeatureLevel,
-  hasFeature,
-} from "../../../cluster/feature-level.ts";
+import { type FeatureLevel, lowestServedLevel } from "../../../cluster/feature-level.ts";
 import type { PeerStatus } from "../../../cluster/multiraft/interfaces/transport.ts";
 import type {
   ArchiverRecord,
@@ -13,7 +9,7 @@ import type {
 } from "../../../cluster/sharding/cluster-map.ts";
 import { firstProcessOf, onMachine } from "../../../cluster/sharding/machines.ts";
 import { metaShard, type NodeId } from "../../../cluster/types.ts";
-import type { MapCommand } from "../../../storage/commands/meta-commands.ts";
+import { type MapCommand, raiseToServedLevel } from "../../../storage/commands/meta-commands.ts";
 import { LastingFailures } from "../../base/runtime/lasting-failures.ts";
 import type { NodeEnv } from "../../routing/node-core.ts";
 import type { MetaShard } from "../../routing/meta-shard.ts";
@@ -39,6 +35,7 @@ interface MapUpdaterOptions extends Pick<NodeEnv, "log" | "clock"> {
  * It also records whether this node has continuous backup.
  * It never replaces the record of another instance: only an admission does that.
  *
+ * If the map's level is too low to serve, it raises that level before anything else.
  * On the leader of the meta shard, it also gives new nodes a replica of the meta shard, and raises
  * the feature level of the cluster when every node supports a higher one.
  */
@@ -46,6 +43,7 @@ export class MapUpdater {
   readonly #options: MapUpdaterOptions;
   readonly #refusals: LastingFailures;
   #isBusy = false;
+  #hasReportedLevel = false;
   /**
    * The last map in which the entry for this node was found correct. It need not be checked again,
    * because map objects never change, and the addresses of this node change only with a restart.
@@ -83,8 +81,21 @@ export class MapUpdater {
       const first = leadsMeta() ? foundingMap() : null;
       return first === null ? null : { type: "found", map: first };
     }
-    // The level comes first, because a lower one may refuse this node's address.
+    if (current.featureLevel < lowestServedLevel) {
+      this.#reportLevel(current);
+      return { ...raiseToServedLevel, ifEpoch: current.epoch };
+    }
     return this.#raiseLevel(current) ?? this.#ownChange(current) ?? this.#addMetaLearners(current);
+  }
+
+  #reportLevel({ featureLevel }: ClusterMap): void {
+    if (!this.#hasReportedLevel) {
+      this.#hasReportedLevel = true;
+      this.#options.log.info(
+        { featureLevel },
+        `raising the feature level to ${lowestServedLevel} before this node serves; that needs a majority of shard 0`,
+      );
+    }
   }
 
   /**
@@ -120,7 +131,7 @@ export class MapUpdater {
     }
     // A further process that is started by hand is still beside its process 1.
     const kept = firstProcessOf(known, current.nodes) === null ? undefined : known.machine;
-    const node = onMachine({ ...known, ...wanted }, wanted.machine ?? kept, current.featureLevel);
+    const node = onMachine({ ...known, ...wanted }, wanted.machine ?? kept);
     const change: MapChange | null = isSame(known, node)
       ? this.#archiverChange(current, known.id)
       : { type: "putNode", node };
@@ -128,10 +139,10 @@ export class MapUpdater {
     return change && { type: "change", change, ifEpoch: current.epoch };
   }
 
-  #archiverChange({ archivers, featureLevel }: ClusterMap, id: NodeId): MapChange | null {
+  #archiverChange({ archivers }: ClusterMap, id: NodeId): MapChange | null {
     const { archiver } = this.#options;
     const known = archivers?.find((each) => each.id === id) ?? null;
-    if (!hasFeature(featureLevel, "archivers") || isDeepStrictEqual(known, archiver)) {
+    if (isDeepStrictEqual(known, archiver)) {
       return null;
     }
     return archiver ? { type: "putArchiver", archiver } : { type: "removeArchiver", id };
@@ -139,9 +150,8 @@ export class MapUpdater {
 
   /**
    * Returns the command that raises the feature level to the highest level that all nodes support,
-   * or null. A node without a connection counts as if it supported only the first level, because it
-   * may return with an older program. `ifEpoch` makes the change fail if a node was added
-   * meanwhile.
+   * or null. A node without a connection holds the level back, because it may return with the
+   * previous release. `ifEpoch` makes the change fail if a node was added meanwhile.
    */
   #raiseLevel(current: ClusterMap): MapCommand | null {
     const { ownLevel, own, peers, leadsMeta } = this.#options;
@@ -150,7 +160,7 @@ export class MapUpdater {
     }
     const statuses = peers();
     const others = current.nodes.filter(({ id, state }) => id !== own().id && state !== "dead");
-    const levels = others.map(({ id }) => statuses.get(id)?.featureLevel ?? firstFeatureLevel);
+    const levels = others.map(({ id }) => statuses.get(id)?.featureLevel ?? lowestServedLevel);
     const featureLevel = Math.min(ownLevel, ...levels);
     return featureLevel > current.featureLevel
       ? {

@@ -25,7 +25,7 @@ import { OldCopy, type PeerWiring } from "./old-copy.ts";
 import { encodeReport } from "./copies/report.ts";
 import { FirstStart } from "./first-start.ts";
 import { mapOf } from "./founding.ts";
-import { levelObjection, roleObjection } from "./level-check.ts";
+import { levelObjection, olderPeerObjection, roleObjection } from "./level-check.ts";
 import { MembershipChecker } from "./membership-checker.ts";
 import { MembershipRefusal } from "./refusal.ts";
 import { reasonToStopInMap } from "./reasons-to-stop.ts";
@@ -362,7 +362,8 @@ export class Member {
  */
 export function objectionTo(theirs: Hello, map: ClusterMap | null): string | null {
   const { nodeId, instanceId, recordedEpoch } = theirs;
-  const levelReason = map && levelObjection(theirs, map.featureLevel);
+  const levelReason =
+    (map && levelObjection(theirs, map.featureLevel)) ?? olderPeerObjection(theirs);
   if (levelReason !== null) {
     return levelReason;
   }

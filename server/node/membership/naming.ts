@@ -2,7 +2,6 @@ import { messageOf } from "../../../cluster/errors.ts";
 import type { Hello } from "../../../cluster/multiraft/interfaces/transport.ts";
 import type { NodeId } from "../../../cluster/types.ts";
 import type { JoinerOptions } from "./joiner.ts";
-import { readerObjection } from "./level-check.ts";
 import { MembershipRefusal } from "./refusal.ts";
 
 interface NamingOptions extends Pick<JoinerOptions, "joins" | "ask" | "log" | "clock" | "pause"> {
@@ -54,8 +53,7 @@ async function askOne({ own, ask }: NamingOptions, address: string): Promise<Ans
   try {
     const request = { hello: own, proposal: null, replaces: null, joins: "unnamed" } as const;
     const response = await ask(address, request);
-    const { recordedAs, record, hello, members } = response;
-    const objection = response.objection ?? (record && readerObjection(own, record.featureLevel));
+    const { recordedAs, objection, hello, members } = response;
     if (recordedAs !== null || objection !== null) {
       return { nodeId: recordedAs, problem: objection, isRefused: recordedAs === null };
     }
@@ -63,7 +61,7 @@ async function askOne({ own, ask }: NamingOptions, address: string): Promise<Ans
       return { ...notYet, problem: `${hello.nodeId} at ${address} belongs to no cluster yet` };
     }
     return members.size === 0
-      ? { ...notYet, problem: `${hello.nodeId} has no cluster map, or runs an older release` }
+      ? { ...notYet, problem: `${hello.nodeId} has no cluster map` }
       : { ...notYet, problem: null };
   } catch (error) {
     return { ...notYet, problem: messageOf(error) };

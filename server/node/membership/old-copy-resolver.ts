@@ -122,12 +122,8 @@ export class OldCopyResolver {
     }
     if (isBlocked) {
       const lacking = await this.#decide(round);
-      // Release 0.5.0 cannot take part in a decision. With such peers, keep the needed replicas.
-      const hasOlder = round.answers.some((answer) => answer.copy === undefined);
-      if (lacking.length === 0 || !hasOlder || isLate || copy.promised !== null) {
-        this.#logObstacle(lacking.length === 0 ? "" : lackingText(lacking));
-        return;
-      }
+      this.#logObstacle(lacking.length === 0 ? "" : lackingText(lacking));
+      return;
     }
     // The decided map may be from before this node has joined.
     const refusal = isLate && !isEmpty && map !== null ? reasonToStopInMap(own, 0, map) : null;

@@ -1,4 +1,3 @@
-import { featureLevels } from "../../../cluster/feature-level.ts";
 import type { Watermark, Hello } from "../../../cluster/multiraft/interfaces/transport.ts";
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
 import { metaShard, type NodeId, type ShardId } from "../../../cluster/types.ts";
@@ -169,7 +168,7 @@ export class OldCopy {
 
   /** Returns the fields of a hello with which a peer can detect a rollback of either node. */
   helloFor(peer: NodeId | undefined): Pick<Hello, "rewinds" | "seen" | "isOldCopy"> {
-    const seen = peer && this.#expectedWatermarkOf(peer);
+    const seen = peer && this.#peers.of(peer);
     const { rewinds } = this.#starts;
     return {
       ...(rewinds > 0 && { rewinds }),
@@ -178,22 +177,9 @@ export class OldCopy {
     };
   }
 
-  /** Release 0.5.0 knows no decisions, so a peer that missed one gets a watermark that it lacks. */
-  #expectedWatermarkOf(peer: NodeId): Watermark | undefined {
-    const seen = this.#peers.of(peer);
-    if (stampOf(seen ?? {}) >= this.stamp) {
-      return seen;
-    }
-    const record = this.#core.meta.newestMap?.nodes.find(({ id }) => id === peer) ?? seen;
-    return record && watermarkOf(this.stamp, record.instanceId);
-  }
-
   /** Returns whether a peer has missed this directory's decision, and so must be ignored. */
   isLate(peer: Hello): boolean {
-    // Releases up to 0.4.0 do not send their rewinds.
-    const sendsRewinds =
-      peer.rewinds !== undefined || peer.featureLevel >= featureLevels.cluster_tags;
-    return sendsRewinds && stampOf(peer) < this.stamp;
+    return stampOf(peer) < this.stamp;
   }
 
   /** Processes a peer's handshake. Returns the reason to refuse the peer, or null. */

@@ -3,11 +3,10 @@ import type { PeerCredentials } from "../../../cluster/transport/credentials.ts"
 import { GrpcTransport } from "../../../cluster/transport/grpc-transport.ts";
 import type { NodeId } from "../../../cluster/types.ts";
 import { readIdentity } from "../../../storage/directory/identity-file.ts";
-import { loadPeers } from "../../../storage/directory/peers-file.ts";
 import type { CheckProgress } from "../../../storage/leveldb/store-check.ts";
 import type { Config } from "../../base/config/config.ts";
 import { delay } from "../../base/runtime/timers.ts";
-import { helloBeforeStart } from "../membership/identify.ts";
+import { helloBeforeStart, knownAddresses } from "../membership/identify.ts";
 
 const intervalMaxMs = 2000;
 const helloTimeoutMs = 2000;
@@ -80,9 +79,7 @@ async function openGreeter(config: Config, credentials: PeerCredentials): Promis
     incarnation,
   };
   const transport = new GrpcTransport({ listenAddress: "", own: () => hello, credentials });
-  const configured = [...config.initialCluster].filter(([id]) => id !== config.nodeId);
-  const known = [...configured.map(([, address]) => address), ...config.join];
-  const addresses = new Set([...known, ...(await loadPeers(config.data))]);
+  const addresses = await knownAddresses(config);
   const greet: Greeter["greet"] = async (address, checkedBytes) => {
     const request = { hello, proposal: null, replaces: null, joins: null, checkedBytes };
     const response = await transport.hello(address, request, helloTimeoutMs).catch(() => null);

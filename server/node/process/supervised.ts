@@ -1,7 +1,6 @@
 import { once } from "node:events";
 import { exitProcess } from "../../../cluster/daemon/exit.ts";
 import type { Activity } from "../../../cluster/daemon/service-manager.ts";
-import type { FeatureLevel } from "../../../cluster/feature-level.ts";
 import { NodeId } from "../../../cluster/types.ts";
 import { directoryOfProcess } from "../../../storage/directory/process-directories.ts";
 import { budgetsOf } from "../../base/config/budgets.ts";
@@ -43,8 +42,8 @@ export interface Assignment extends JoiningProcesses {
 /** The state of a process, which it sends to the supervisor after each change. */
 export interface ProcessReport {
   readonly activity: Activity;
-  /** The level of the cluster. Null while the node takes no part in one. */
-  readonly featureLevel: FeatureLevel | null;
+  /** Whether the node takes part in a cluster. */
+  readonly hasEntered: boolean;
   readonly isReader: boolean;
 }
 

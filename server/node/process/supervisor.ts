@@ -9,7 +9,6 @@ import {
   ServiceManager,
 } from "../../../cluster/daemon/service-manager.ts";
 import { handleSignals } from "../../../cluster/daemon/signals.ts";
-import { featureLevels, hasFeature } from "../../../cluster/feature-level.ts";
 import { NodeId } from "../../../cluster/types.ts";
 import { directoryOfProcess } from "../../../storage/directory/process-directories.ts";
 import { memoryWarning } from "../../base/config/budgets.ts";
@@ -51,7 +50,6 @@ const killAfterMs = 10_000;
 /** Time for which a killed process is awaited. It may wait for a disk that never answers. */
 const killedMs = 5000;
 const lastLinesMs = 1000;
-const waitText = `waiting for feature level ${featureLevels.machines}; see docs/upgrade.md`;
 
 /** Returns the pause before a restart, given the pause before the last one. */
 export function restartPauseMs(lastPauseMs: number, ranMs: number): number {
@@ -186,18 +184,10 @@ export class ProcessSupervisor {
     return [...this.#states].flatMap(([number, state]) => (state.type === type ? number : []));
   }
 
-  /** Returns the feature level that each process in the cluster has reported. */
-  #levels(): readonly number[] {
-    return [...this.#states.values()].flatMap((it) =>
-      it.type === "running" ? (it.report?.featureLevel ?? []) : [],
-    );
-  }
-
   #sponsor(): JoinSponsor | null {
     for (const [number, state] of this.#states) {
       const report = state.type === "running" ? state.report : null;
-      // A cluster that does not know machines could put all voters of a shard on this one.
-      if (report?.featureLevel && hasFeature(report.featureLevel, "machines")) {
+      if (report?.hasEntered === true) {
         return { number, isReader: report.isReader };
       }
     }
@@ -234,10 +224,10 @@ export class ProcessSupervisor {
       streams: [this.#outputs.standard, this.#errors],
       lost: this.#outputs.lost.node,
       onReport: (report) => {
-        const isNews = report.featureLevel !== (state.report?.featureLevel ?? null);
+        const isNews = report.hasEntered && state.report?.hasEntered !== true;
         state.report = report;
         if (isNews) {
-          this.#learned(place.number, report.featureLevel);
+          this.#entered(place.number);
         }
       },
     });
@@ -252,15 +242,9 @@ export class ProcessSupervisor {
     this.#children().forEach((child) => child.tell({ newcomers: this.#newcomers }));
   }
 
-  #learned(number: number, level: number | null): void {
-    if (level !== null) {
-      this.#awaitNoLonger(number);
-    }
-    const processes = this.#numbersIn("due");
-    this.#hasEntered ||= level !== null;
-    if (level !== null && !hasFeature(level, "machines") && processes.length > 0) {
-      this.#log.warn({ processes, featureLevel: level }, `new processes are ${waitText}`);
-    }
+  #entered(number: number): void {
+    this.#awaitNoLonger(number);
+    this.#hasEntered = true;
     this.#startDue();
   }
 
@@ -337,7 +321,6 @@ export class ProcessSupervisor {
   }
 
   #activity(): Activity {
-    const isHeldBack = this.#levels().every((level) => !hasFeature(level, "machines"));
     const isChecking = [...this.#states.values()].every(({ type }) => type === "due");
     const starting: Activity = { type: "working", text: "starting" };
     const waiting = (text: string): Activity => ({ type: "waiting", text });
@@ -346,7 +329,10 @@ export class ProcessSupervisor {
       if (state.type === "running") {
         activities.set(number, state.report?.activity ?? starting);
       } else if (state.type === "due") {
-        activities.set(number, isHeldBack && !isChecking ? waiting(waitText) : starting);
+        activities.set(
+          number,
+          isChecking || this.#hasEntered ? starting : waiting("waits for the cluster"),
+        );
       } else if (state.type !== "removed") {
         activities.set(number, waiting("has ended; see the log"));
       }

@@ -89,9 +89,9 @@ export function buildRecorders(parts: NodeParts, observed: () => ObservedNode): 
 export function buildReporters(node: NodeParts & Recorders & ObservedNode): Reporters {
   const { config, log, metrics, directory, cluster, transport, eventLog } = node;
   const { nodeId } = config;
-  const { peers, levelOf, meta } = cluster;
+  const { peers, isConnected, meta } = cluster;
   const members = () => meta.newestMap?.nodes.map(({ id }) => id) ?? [nodeId];
-  const reach = { nodeId, peers, levelOf, members, clock };
+  const reach = { nodeId, peers, isConnected, members, clock };
   const sharedEvents = new SharedEvents({ ...reach, record: (event) => eventLog.add(event) });
   const history = new LoadHistory({ ...reach, work: () => measureWork(metrics.instruments) });
   const backups = backupMonitorOf(cluster, node.backupStore);
@@ -135,11 +135,7 @@ function examinerOf(
     service: clusterServiceOf(cluster, () => observation.cluster()),
     ask: () => loads.all(true),
     facts: () => ({
-      // A node of release 0.6.0 knows no halts, and would otherwise call the cluster healthy.
-      incompleteShards: [
-        ...observation.incompleteShards(),
-        ...observation.haltedReplicas().map(({ shard }) => shard),
-      ],
+      incompleteShards: observation.incompleteShards(),
       splitFrom: member.split.otherSide,
       wrongReplicas: cluster.rowScrub.wrongReplicas(),
       haltedReplicas: observation.haltedReplicas(),

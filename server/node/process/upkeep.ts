@@ -1,4 +1,3 @@
-import { hasFeature } from "../../../cluster/feature-level.ts";
 import type { Replica } from "../../../cluster/multiraft/replica/replica.ts";
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
 import type { ShardId } from "../../../cluster/types.ts";
@@ -252,23 +251,21 @@ export class DiskUpkeep {
     this.#intactElsewhere = await this.#findIntact();
     const { objections } = await this.#cluster.canStop();
     await this.#saving;
-    const { config, directory } = this.#parts;
-    const { data: path, nodeId } = config;
+    const { data: path, nodeId } = this.#parts.config;
     // The next start counts the saved voters, and refuses damage if they are too few.
     const voters = await this.#saveVoters();
     if (voters === null) {
       throw new Error("this node does not know the cluster map");
     }
-    const repairsPairs = hasFeature(directory.identity.featureLevel, "pair_repair");
     const led = [...this.#cluster.replicas()].filter(({ raft }) => raft.leader !== null);
     for (const { shard, detail } of objections) {
       // A working shard with two voters pauses for the restart, because waiting would not help it.
       const isPair = voters.get(shard)?.length === 2 && led.some((it) => it.shard === shard);
-      if (!repairsPairs || !isPair) {
+      if (!isPair) {
         throw new Error(`shard ${shard} needs this node: ${detail}`);
       }
     }
-    const record = await StoreDamage.open({ path, nodeId, voters, repairsPairs });
+    const record = await StoreDamage.open({ path, nodeId, voters, repairsPairs: true });
     await record.add(
       damage.map(({ why }) => why),
       damage.flatMap(({ keys }) => keys),

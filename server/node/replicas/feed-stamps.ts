@@ -9,8 +9,6 @@ interface FeedStampsOptions {
   readonly settings: () => ArchiverRecord | null;
   /** Returns the size of each feed on this node. */
   readonly sizes: () => ReadonlyMap<ShardId, number>;
-  /** Returns whether all nodes understand stamps. */
-  readonly isAllowed: () => boolean;
   readonly isDiskLow: (shard: ShardId) => boolean;
   readonly clock: () => number;
   readonly wallClock: () => number;
@@ -36,21 +34,17 @@ export class FeedStamps {
   }
 
   of(shard: ShardId): FeedStamp | undefined {
-    const { isAllowed, isDiskLow, wallClock } = this.#options;
+    const { isDiskLow, wallClock } = this.#options;
     const settings = this.#options.settings();
     if (settings === null || shard === metaShard) {
       return undefined;
     }
     this.#measure();
-    const ownBytes = this.#sizes.get(shard);
-    // A node whose replica of the meta shard is being repaired does not know the feature level.
-    if (ownBytes === undefined && !isAllowed()) {
-      return undefined;
-    }
+    const ownBytes = this.#sizes.get(shard) ?? 0;
     const { revision, namespaces } = this.archived;
     const own = isNamespace(shard) ? namespaces.find((it) => it.shard === shard) : { revision };
     // A busy shard may use what the others do not need, and each gets half of an equal share.
-    const free = settings.feedBytes - this.#bytes + (ownBytes ?? 0);
+    const free = settings.feedBytes - this.#bytes + ownBytes;
     const share = Math.max(free, settings.feedBytes / 2 / Math.max(1, this.#sizes.size));
     return {
       atMs: Math.floor(wallClock()),

@@ -6,7 +6,7 @@ import type {
 } from "../../../cluster/multiraft/interfaces/options.ts";
 import type { StateMachine } from "../../../cluster/multiraft/interfaces/state-machine.ts";
 import type { TermStore } from "../../../cluster/multiraft/interfaces/term-history.ts";
-import { firstFeatureLevel, hasFeature } from "../../../cluster/feature-level.ts";
+import { firstFeatureLevel } from "../../../cluster/feature-level.ts";
 import type { Replica } from "../../../cluster/multiraft/replica/replica.ts";
 import type { ClusterMap, ArchiverRecord } from "../../../cluster/sharding/cluster-map.ts";
 import { lastMoveOf } from "../../../cluster/sharding/shard-changes.ts";
@@ -45,7 +45,7 @@ export interface ReplicasHome {
   readonly log?: Database;
   readonly turnMarker: TurnMarker | null;
   readonly terms?: TermStore;
-  readonly identity?: Pick<Membership, "featureLevel" | "wrongRows">;
+  readonly identity?: Pick<Membership, "wrongRows">;
   readonly damage: KnownDamage & { readonly isFound?: boolean };
   /** The free disk space for the long log. Omitted if the disk cannot become full. */
   readonly space?: { readonly longLogBytes: number };
@@ -152,11 +152,9 @@ export class LocalReplicas implements NodeReplicas {
   }
 
   #raiseOf(shard: ShardId): RevisionJump {
-    const { home, config, wallClock } = this.#options;
+    const { config, wallClock } = this.#options;
     const namespace = this.refusesWrites(shard) ? null : this.namespace(shard);
     return raiseOf({
-      // After a crash, the map may still wait in the log.
-      level: (this.#meta?.map ?? home.identity)?.featureLevel ?? firstFeatureLevel,
       nowMs: wallClock(),
       namespaceRevision: namespace?.ownRevision ?? null,
       acceptsOldCopy: config.acceptOldCopy,
@@ -176,7 +174,6 @@ export class LocalReplicas implements NodeReplicas {
       settings: () =>
         own ?? (adopted = this.#meta?.map ? (this.#meta.map.archivers?.[0] ?? null) : adopted),
       sizes: () => new Map([...this.multiRaft.replicas()].flatMap(sizeOf)),
-      isAllowed: () => hasFeature(this.#meta?.map?.featureLevel ?? firstFeatureLevel, "feed"),
       isDiskLow: (shard) =>
         this.#options.space() !== "ok" ||
         this.multiRaft.peers.isDiskLow(

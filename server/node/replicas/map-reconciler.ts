@@ -40,7 +40,7 @@ export class MapReconciler {
     return this.#map;
   }
 
-  /** Resolves when this node has received its first cluster map. */
+  /** Resolves when this node has received its first cluster map of a served level. */
   get known(): Promise<void> {
     return this.#known.promise;
   }
@@ -71,7 +71,9 @@ export class MapReconciler {
       siblings: siblingsOf(this.#options.nodeId, map),
       lastMoves: new Map(map.shards.map(({ id, lastMove = 0 }) => [id, lastMove])),
     });
-    this.#known.resolve();
+    if (router.hasTable) {
+      this.#known.resolve();
+    }
     const [before, zones] = [previous, map].map((it) => it?.leaderZones?.join(", ") ?? "none");
     if (previous !== null && zones !== before) {
       const detail = `the leader zones have changed from ${before} to ${zones}`;

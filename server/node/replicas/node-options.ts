@@ -24,7 +24,7 @@ export interface NodeHome extends ReplicasHome {
   readonly identity: Identity;
   readonly watermarks: Watermarks;
   /** The payload files behind both databases. */
-  readonly payloads: Pick<PayloadStore, "tick" | "follow">;
+  readonly payloads: Pick<PayloadStore, "tick">;
   /** Durably changes the information about the cluster that the directory stores. */
   remember(changes: Partial<Membership>): Promise<void>;
 }

@@ -1,4 +1,4 @@
-import { type FeatureLevel, hasFeature } from "../../../cluster/feature-level.ts";
+import { lowestServedLevel } from "../../../cluster/feature-level.ts";
 import { isShort, revisionOfClock, shortRevisionOf } from "../../../cluster/jumps.ts";
 import type { RevisionJump } from "../../../cluster/multiraft/interfaces/options.ts";
 import { Revision } from "../../../cluster/types.ts";
@@ -8,7 +8,6 @@ import { envelopeField } from "../../../storage/namespace/message-codec.ts";
 
 /** The facts from which a leader decides how to raise the revisions of its shard. */
 export interface RaiseOptions {
-  readonly level: FeatureLevel;
   readonly nowMs: number;
   /** The revision of the shard if it is a namespace that can take a command, otherwise null. */
   readonly namespaceRevision: number | null;
@@ -20,20 +19,14 @@ export interface RaiseOptions {
  * copies of their directories, and would then reuse the revisions of lost writes. That cannot be
  * detected, so the raise must also be harmless after an ordinary outage.
  */
-export function raiseOf({
-  level,
-  nowMs,
-  namespaceRevision,
-  acceptsOldCopy,
-}: RaiseOptions): RevisionJump {
-  const floor = Revision(hasFeature(level, "clock_jumps") ? revisionOfClock(nowMs) : 0);
+export function raiseOf({ nowMs, namespaceRevision, acceptsOldCopy }: RaiseOptions): RevisionJump {
+  const floor = Revision(revisionOfClock(nowMs));
   if (namespaceRevision === null || namespaceRevision >= floor) {
     return { floor, commands: [] };
   }
-  const envelope = { level, request: null };
-  const maySkip = hasFeature(level, "skipped_revisions");
+  const envelope = { level: lowestServedLevel, request: null };
   // Unlike a skip, this ends the history and the chance of an import. So it needs an operator.
-  if (acceptsOldCopy && (!maySkip || namespaceRevision === 1)) {
+  if (acceptsOldCopy && namespaceRevision === 1) {
     const command = { type: "revive" } as const;
     return {
       floor,
@@ -43,6 +36,5 @@ export function raiseOf({
   // A copy may be from before a jump, so only the whole clock is sure to pass its lost revisions.
   const revision = isShort(namespaceRevision) && !acceptsOldCopy ? shortRevisionOf(floor) : floor;
   const command = { type: "skip", revision } as const;
-  const commands = maySkip ? [encodeWith(envelopeField.write, { ...envelope, command })] : [];
-  return { floor, commands };
+  return { floor, commands: [encodeWith(envelopeField.write, { ...envelope, command })] };
 }

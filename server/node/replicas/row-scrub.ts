@@ -1,4 +1,3 @@
-import { hasFeature } from "../../../cluster/feature-level.ts";
 import type { Replica } from "../../../cluster/multiraft/replica/replica.ts";
 import { isConfinedDamage } from "../../../cluster/multiraft/replica/confined-damage.ts";
 import type { ShardId } from "../../../cluster/types.ts";
@@ -6,7 +5,6 @@ import type { Membership } from "../../../storage/directory/identity-file.ts";
 import { RowCheck, type RowPass } from "../../../storage/state/row-check.ts";
 import type { Config } from "../../base/config/config.ts";
 import type { Log } from "../../base/runtime/log.ts";
-import type { Router } from "../../routing/router.ts";
 
 interface RowScrubOptions {
   readonly config: Pick<Config, "scrubInterval" | "scrubBytesPerSecond" | "acceptWrongRows">;
@@ -15,7 +13,6 @@ interface RowScrubOptions {
     remember(changes: Partial<Membership>): Promise<void>;
   };
   readonly replicas: () => Iterable<Replica>;
-  readonly router: Pick<Router, "hasTable" | "featureLevel">;
   /** Called when a replica has a new digest, which must reach the disk. */
   readonly onAccepted: (shard: ShardId) => void;
   /** Called once for each replica whose rows do not match its digest. */
@@ -82,21 +79,18 @@ export class RowScrub {
 
   /** Must be called with each tick. */
   tick(): void {
-    const { config, clock, replicas, router } = this.#options;
+    const { config, clock, replicas } = this.#options;
     const nowMs = clock();
     const earned = ((nowMs - (this.#lastTickMs ?? nowMs)) * config.scrubBytesPerSecond) / 1000;
     this.#lastTickMs = nowMs;
     this.#allowedBytes = Math.min(this.#allowedBytes + earned, stepRows.max * rowBytes);
-    // An earlier release replaces no wrong replica, so its finding would only block the upgrade.
-    const canReplace = router.hasTable && hasFeature(router.featureLevel, "wrong_replicas");
     let due: Omit<Running, "pass"> | null = null;
     for (const replica of replicas()) {
       const check = replica.machine.rows;
       if (check instanceof RowCheck) {
         this.#judge(replica, check);
         this.#remember(replica.shard, check);
-        const mayRun = !replica.isDamaged && (canReplace || !replica.hasOtherVoters);
-        due ??= mayRun && nowMs >= this.#dueMsOf(check) ? { replica, check } : null;
+        due ??= !replica.isDamaged && nowMs >= this.#dueMsOf(check) ? { replica, check } : null;
       }
     }
     if (!this.#isStepping && this.#allowedBytes >= stepRows.min * rowBytes) {

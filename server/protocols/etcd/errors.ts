@@ -98,7 +98,7 @@ const ofRefusal: Readonly<Record<NamespaceRefusal, EtcdError>> = {
   key_too_long: own("InvalidArgument", `a key may have ${keyBytes} bytes`),
   too_many_keys: own(
     "ResourceExhausted",
-    `a request may compare ${touchedKeys} keys, with 32 MiB of values; below feature level 6, it may delete as many, and a lease may have as many`,
+    `a request may compare ${touchedKeys} keys, with 32 MiB of values`,
   ),
   too_many_leases: own("ResourceExhausted", `a namespace may have ${leases} leases`),
   loading: own("Unavailable", "a restore or an import of this namespace is not complete"),

@@ -113,14 +113,12 @@ export class HealthExaminer {
     // A node that a newer map has removed does not count as unknown.
     const state = withLoads({ ...combined, strangers: [] }, loadsOf(jsonLoads(loads)));
     reports.set(nodeId, own);
-    const unreported = state.nodes.filter(({ id, isUp }) => isUp && !reports.has(id));
-    const earlier = [...loads].filter(([id, load]) => id !== nodeId && load && !load.report);
+    const unreported = state.nodes.flatMap(({ id, isUp }) => (isUp && !reports.has(id) ? id : []));
     const facts = new Map([...reports].map(([id, report]) => [id, report.facts]));
-    earlier.forEach(([id]) => facts.set(id, earlierRelease));
     const verdict = judge({
       state,
       facts,
-      unexamined: unreported.map(({ id }) => id).filter((id) => !facts.has(id)),
+      unexamined: unreported,
       reconfigurations: service.operations
         .reconfigurations()
         .filter(isActive)
@@ -133,7 +131,7 @@ export class HealthExaminer {
       const { length } = verdict.findings.filter((finding) => finding.code === code);
       instruments.healthFindings.set({ code, severity: severityOf(rule) }, length);
     }
-    return { ...verdict, nodeId, unreported: unreported.map(({ id }) => id) };
+    return { ...verdict, nodeId, unreported };
   }
 }
 
@@ -183,17 +181,6 @@ const hasReportShape = object({
 export function isReport(value: unknown): value is Report {
   return hasReportShape(value);
 }
-
-/** All that is known of a node that sends its load without a report. */
-const earlierRelease: NodeFacts = {
-  release: "an earlier one",
-  certificateMs: null,
-  damagedReplicas: 0,
-  damagedFiles: 0,
-  digestMismatches: 0,
-  incompleteShards: [],
-  splitFrom: [],
-};
 
 function activeReconfiguration({
   id,

@@ -13,7 +13,7 @@ export interface StoredLock {
    * returns to the queue.
    */
   readonly isClaim: boolean;
-  /** Present while the taker holds a claim that was made with the feature `job_states`. */
+  /** Present while the taker holds a claim, unless that predates `job_states`. */
   readonly claim?: ClaimState | undefined;
 }
 
@@ -25,9 +25,9 @@ export interface ClaimState {
   /** The revision of the key when it was taken, or after its holder has last written it. */
   readonly revision: Revision;
   readonly policy: RetryPolicy | null;
-  /** Set if the job was taken as a suspect. Needs the feature `suspects`. */
+  /** Set if the job was taken as a suspect. */
   readonly lane?: string | undefined;
-  /** Whether the holder has put the job again for a later run. Needs the feature `job_starts`. */
+  /** Whether the holder has put the job again for a later run. */
   readonly isPostponed?: boolean | undefined;
 }
 

@@ -133,9 +133,11 @@ describe("concurrent calls", () => {
 
   test("keep failures that are not done apart from unknown ones", async (context) => {
     const { client, server } = await startFront(context);
-    // At this level, each write is a command of its own.
-    server.service.featureLevel = 2;
     server.service.intercept = (_context, operation) => {
+      // After this refusal, each write is a command of its own.
+      if (operation.type === "batch") {
+        throw new ServiceError("overloaded", "planted");
+      }
       const key = "key" in operation ? String(operation.key) : "";
       if (key === "internal" || key === "ttl_group_full") {
         throw new ServiceError(key, "planted");

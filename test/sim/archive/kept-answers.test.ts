@@ -22,8 +22,8 @@ const keptMs = 10 * 60_000;
 /** Minutes pass quickly with these. */
 const slow = { tickMs: 1000, backupSegmentInterval: 4000 };
 
-async function startSource(config = {}, featureLevel?: number): Promise<ScriptedCluster> {
-  const source = await startAt(1, () => ({ ...continuous, shards: 2, ...config }), featureLevel);
+async function startSource(config = {}): Promise<ScriptedCluster> {
+  const source = await startAt(1, () => ({ ...continuous, shards: 2, ...config }));
   await takeBase(source);
   return source;
 }
@@ -66,8 +66,8 @@ async function foldedAnswers({ target }: ScriptedCluster): Promise<string[]> {
   return records.flatMap((it) => (it.type === "answer" ? String(Buffer.from(it.resource)) : []));
 }
 
-async function startStandby(source: ScriptedCluster, config: object, featureLevel?: number) {
-  const cluster = await startAt(1, () => config, featureLevel);
+async function startStandby(source: ScriptedCluster, config: object) {
+  const cluster = await startAt(1, () => config);
   const { loop, node } = cluster.process("n1");
   const deliver = (request: ApiRequest) =>
     new Promise((resolve) =>
@@ -95,9 +95,8 @@ async function startStandby(source: ScriptedCluster, config: object, featureLeve
   return { cluster, catchUp, promote };
 }
 
-for (const [shards, featureLevel] of [[1], [5], [3, 5]]) {
-  const where = `${shards} shards${featureLevel ? ` at feature level ${featureLevel}` : ""}`;
-  test(`a retry on a promoted standby with ${where} is not applied again`, async () => {
+for (const shards of [1, 5]) {
+  test(`a retry on a promoted standby with ${shards} shards is not applied again`, async () => {
     const source = await startSource();
     const [[a = "", b = ""], [c = ""]] = [1, 2].map((id) => namesOn(source, ShardId(id), 2)) as [
       string[],
@@ -113,7 +112,7 @@ for (const [shards, featureLevel] of [[1], [5], [3, 5]]) {
     };
     await sendAll(source, "before");
     await send(source, "received", add("other", 1));
-    const standby = await startStandby(source, { shards }, featureLevel);
+    const standby = await startStandby(source, { shards });
     await acknowledge(source, "received", "other");
     assert.deepEqual(await sendAll(source, "after"), new Set(["applied"]));
     await stored(source);
@@ -176,11 +175,4 @@ test("old answers leave a standby and a fold, also if the source has had a pause
   await send(source, "3", add("new", 1));
   await stored(source);
   assert.deepEqual(await foldedAnswers(source), ["recent", "new"]);
-});
-
-test("below feature level 6, segments have no answers", async () => {
-  const source = await startSource({}, 5);
-  await send(source, "1", add("a", 1));
-  await stored(source);
-  assert.deepEqual(await foldedAnswers(source), []);
 });

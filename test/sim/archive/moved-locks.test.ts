@@ -2,7 +2,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { ApiRequest } from "../../../client/connection/caller.ts";
-import { newestFeatureLevel } from "../../../cluster/feature-level.ts";
 import type { Revision } from "../../../cluster/types.ts";
 import { type ClosureRequest, placeOf } from "../../../server/base/api/restores.ts";
 import type { Command } from "../../../storage/commands/commands.ts";
@@ -18,14 +17,13 @@ import { sendTo } from "./standby-scene.ts";
 
 const hourMs = 3_600_000;
 
-const start = (shards: number, level = newestFeatureLevel) =>
-  startAt(1, () => ({ ...continuous, shards }), level);
+const start = (shards: number) => startAt(1, () => ({ ...continuous, shards }));
 
-async function startPair(level = newestFeatureLevel) {
+async function startPair() {
   const source = await start(3);
   await run(source, "k", write("put", "k") as Command);
   await takeBase(source);
-  return { source, standby: await start(2, level) };
+  return { source, standby: await start(2) };
 }
 
 async function run(cluster: ScriptedCluster, name: string, command: Command) {
@@ -208,16 +206,6 @@ test("an abandoned standby has no locks", async () => {
   const { standby, owners } = await afterUndo();
   await on(standby, "n1", ({ restorer }, context) => restorer.abandon(context));
   assert.deepEqual(owners(), [undefined, undefined]);
-});
-
-test("a standby below feature level 7 takes over without the locks", async () => {
-  const { source, standby } = await startPair(6);
-  const steps = between(source, standby);
-  await acquire(source, "leader", "ann");
-  await steps.follow();
-  await steps.close();
-  await steps.promote();
-  assert.notEqual(await acquire(standby, "leader", "ben"), null);
 });
 
 test("the locks of a final segment do not age, and hide no moment", async () => {

@@ -2,7 +2,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { ApiRequest } from "../../../client/connection/caller.ts";
-import { newestFeatureLevel } from "../../../cluster/feature-level.ts";
 import { metaShard } from "../../../cluster/types.ts";
 import { type ClosureRequest, placeOf } from "../../../server/base/api/restores.ts";
 import { queryNamespaceReplica } from "../../../server/routing/replica-reads.ts";
@@ -55,12 +54,8 @@ async function follow(standby: ScriptedCluster, command: StandbyCommand): Promis
   command.kill();
 }
 
-async function startPair(
-  nodes = 1,
-  level = newestFeatureLevel,
-  prepare = async (_standby: ScriptedCluster) => {},
-) {
-  const source = await startAt(nodes, () => settings, level);
+async function startPair(nodes = 1, prepare = async (_standby: ScriptedCluster) => {}) {
+  const source = await startAt(nodes, () => settings);
   await put(source, "k");
   await takeBase(source);
   // Its id follows from its settings.
@@ -205,7 +200,7 @@ test("a former source keeps its keys while the target has only the empty past of
     );
     await stored(cluster);
   };
-  const { source, standby, promote } = await startPair(1, newestFeatureLevel, smokeTest);
+  const { source, standby, promote } = await startPair(1, smokeTest);
   stop(source);
   await promote();
   await start(source);
@@ -334,12 +329,6 @@ test("the newest record counts in a bucket that replaces no file and refuses mis
     await writePromotion(target, factsOf(id, failover, run), keyless);
     assert.equal((await readPromotion(target, id, keyless))?.id, run);
   }
-});
-
-test("a source below feature level 7 would stay open, so the command refuses", async () => {
-  const { source, promote } = await startPair(1, 6);
-  stop(source);
-  await assert.rejects(promote(), /below feature level 7/);
 });
 
 test("only an intact record with the source's key closes it, or any copy of it", async () => {

@@ -100,19 +100,14 @@ export class Scene {
   /** Resolves when a follower has loaded these keys, and is still running. */
   static async start(
     writes: Writes,
-    {
-      nodes = 1,
-      featureLevel = newestFeatureLevel,
-      key = null as BackupKey | null,
-      awaitRestore = false,
-    } = {},
+    { nodes = 1, key = null as BackupKey | null, awaitRestore = false } = {},
     prepare: (cluster: ScriptedCluster) => Promise<unknown> = async () => {},
   ) {
-    const config = { shards: 2, featureLevel, awaitRestore, replaceAfterMs: hourMs };
+    const config = { shards: 2, awaitRestore, replaceAfterMs: hourMs };
     const scene = new Scene(await ScriptedCluster.start(nodes, config));
     const { cluster, origin } = scene;
     await cluster.until(
-      () => cluster.nodes.every((it) => it.meta.map?.featureLevel === featureLevel),
+      () => cluster.nodes.every((it) => it.meta.map?.featureLevel === newestFeatureLevel),
       9000,
     );
     await prepare(cluster);

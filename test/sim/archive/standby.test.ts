@@ -2,7 +2,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { ApiRequest } from "../../../client/connection/caller.ts";
-import { newestFeatureLevel } from "../../../cluster/feature-level.ts";
 import { NodeId, ShardId } from "../../../cluster/types.ts";
 import type { ClusterOperations } from "../../../server/base/api/operations.ts";
 import {
@@ -404,15 +403,13 @@ test("a follower continues a standby whose keys were being deleted", async (cont
   await scene.promotes();
 });
 
-test("the request of release 0.3.0 abandons a standby at every feature level", async () => {
-  for (const featureLevel of [4, newestFeatureLevel]) {
-    const { scene, replicator } = await Scene.start(start, { featureLevel });
-    replicator.kill();
-    const answer = await scene.ended(
-      scene.send({ method: "POST", path: "/v1/restores/abandon", kind: "repeatable" }),
-    );
-    assert.deepEqual([answer, scene.place], [{ complete: true }, null]);
-  }
+test("a request without a run abandons a standby", async () => {
+  const { scene, replicator } = await Scene.start(start);
+  replicator.kill();
+  const answer = await scene.ended(
+    scene.send({ method: "POST", path: "/v1/restores/abandon", kind: "repeatable" }),
+  );
+  assert.deepEqual([answer, scene.place], [{ complete: true }, null]);
 });
 
 test("the follower reports keys that lose their TTL group", async () => {
@@ -420,30 +417,6 @@ test("the follower reports keys that lose their TTL group", async () => {
   await scene.write(numbered(20, "1", "group/"));
   await scene.reaches();
   assert.match(replicator.notes.join(), /keys cannot join their TTL group/);
-});
-
-test("a standby of feature level 4 follows, and applies a difference after the upgrade", async () => {
-  const { scene, replicator, cluster } = await Scene.start(start, { featureLevel: 4 });
-  await scene.write(changes);
-  await scene.reaches();
-  assert.match(await scene.refusal({ withoutTarget: true }), /feature level 5/);
-  await scene.gap({ e: "1" });
-  await cluster.pass(500);
-  assert.match(replicator.notes.join(), /feature level 5.*whole state of 1970-01-01T00:00:02/s);
-  replicator.kill();
-  cluster.machine("n1").end("killed");
-  cluster.machine("n1").featureLevel = newestFeatureLevel;
-  await cluster.machine("n1").start();
-  await cluster.until(() => cluster.node("n1").meta.map?.featureLevel === newestFeatureLevel, 9000);
-  assert.match(await scene.refusal({ withoutTarget: true }), /--recover-administrator/);
-  await scene.promotes();
-});
-
-test("a standby of feature level 4 is promoted", async () => {
-  const { scene, replicator } = await Scene.start(start, { featureLevel: 4 });
-  replicator.kill();
-  await scene.write({ ...changes, "shop:a": null, "shop:c": null });
-  await scene.promotes();
 });
 
 test("a recovery leaves a standby closed, and its follower loads what it has lost", async () => {
@@ -549,13 +522,6 @@ test("a standby whose chain is gone does not go back to an older backup", async 
   replicator.kill();
   origin.target.lose(chain);
   await scene.promotes(1, { allowsOlder: true });
-});
-
-test("a standby that does not know its revision takes no backup for a later one", async () => {
-  const { scene, replicator, origin } = await Scene.start(start, { featureLevel: 4 });
-  replicator.kill();
-  origin.target.lose(chain);
-  assert.match(await scene.refusal(), /cannot tell.*--without-target.*whole state/s);
 });
 
 test("a follower does not take a standby back from a backup to the segments", async () => {

@@ -1,4 +1,3 @@
-import { type Feature, hasFeature } from "../../../cluster/feature-level.ts";
 import type { Operation } from "../../../server/data/keyspace/operations.ts";
 import type { Compare, Fence } from "../../../storage/commands/commands.ts";
 import { newJob } from "../../../storage/commands/job-state.ts";
@@ -22,20 +21,14 @@ export interface Held extends Fence {
 /** Draws the parts of requests, as the routes of HTTP could build them. */
 export class Draws {
   readonly random: Prng;
-  readonly #level: () => number;
   /** The latest tokens of locks and of claims, and the latest revisions. */
   readonly #locks: Held[] = [];
   readonly #claims: Held[] = [];
   readonly #revisions = [1];
   #marks = 0;
 
-  constructor(random: Prng, level: () => number) {
+  constructor(random: Prng) {
     this.random = random;
-    this.#level = level;
-  }
-
-  has(feature: Feature): boolean {
-    return hasFeature(this.#level(), feature);
   }
 
   sawToken(held: Held, isClaim: boolean): void {
@@ -105,9 +98,6 @@ export class Draws {
   /** Returns the start of a job. The clock of a seed begins at 0, so a time of day may be past. */
   start() {
     const delayMs = this.random.pick([20, 60, 200, 4000]);
-    if (!this.has("job_starts")) {
-      return { delayMs };
-    }
     const atMs = this.random.between(1, 5000);
     return this.random.pick([{ delayMs }, { delayMs }, { delayMs: 0 }, { delayMs, atMs }]);
   }
@@ -121,11 +111,11 @@ export class Draws {
     const { random } = this;
     const put = { ...this.#write("put", key), value: this.value(), contentType: this.mark() };
     const whole = { ...put, ttlMs: this.ttl(key), wantPrevious: random.chance(0.3) };
-    if (this.has("job_states") && random.chance(startChance)) {
+    if (random.chance(startChance)) {
       const job = random.chance(0.9) ? { ...newJob, ...this.start() } : this.copiedJob();
       return { ...whole, job };
     }
-    return this.has("job_starts") && random.chance(0.15) ? { ...whole, keepsDelay: true } : whole;
+    return random.chance(0.15) ? { ...whole, keepsDelay: true } : whole;
   }
 
   delete(key = this.name()) {
@@ -152,7 +142,6 @@ export class Draws {
 
   compare(): Compare {
     const { random } = this;
-    const inclusive = this.has("inclusive_comparisons") ? ["at_most", "at_least"] : [];
     const [target, operand] = random.pick([
       ["value", this.value()],
       ["number", BigInt(random.between(-1, 3))],
@@ -161,7 +150,7 @@ export class Draws {
       ["mod_revision", this.revision()],
       ["exists", random.range(0, 2)],
     ]);
-    const operator = random.pick([...operators, ...inclusive]);
+    const operator = random.pick([...operators, "at_most", "at_least"]);
     return { key: this.name(), target, operator, operand };
   }
 

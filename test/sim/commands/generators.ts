@@ -26,7 +26,7 @@ const execute = (scene: Scene, request) =>
   );
 
 function newKey({ draws, random }: Scene, chance = 0.2) {
-  const isKept = draws.has("kept_answers") && random.chance(chance);
+  const isKept = random.chance(chance);
   return isKept ? { key: draws.mark(), fingerprint: "same", client: "client" } : null;
 }
 
@@ -181,7 +181,7 @@ const release: Generator = (scene) => {
 async function fail(scene: Scene, { lock: key, token } = scene.draws.held()) {
   const { draws, random } = scene;
   const start = random.chance(0.5) ? draws.start() : null;
-  const hasPlan = draws.has("job_starts") && random.chance(0.3);
+  const hasPlan = random.chance(0.3);
   const plan = hasPlan ? { isFinal: start === null, start } : {};
   const failure = { type: "fail", key, token, error: "boom", ...plan };
   const idempotency = newKey(scene);
@@ -197,10 +197,10 @@ const work: Generator = async (scene) => {
   const prefix = random.pick(queues);
   const failed = bytes(random.pick(queues.filter((other) => other !== prefix)));
   const limit = random.chance(0.8) ? { attempts: random.between(1, 3), failed } : null;
-  const hasPolicy = draws.has("job_states") && random.chance(0.7);
+  const hasPolicy = random.chance(0.7);
   const policy = hasPolicy ? { backoffMs: random.pick([0, 0, 30]), limit } : undefined;
   const terms = { owner: draws.owner(), ttlMs: random.pick([5, 50, 100]), waitMs: 0, policy };
-  const idempotency = draws.has("kept_choices") ? newKey(scene) : null;
+  const idempotency = newKey(scene);
   const { value: taken } = await scene.ask(
     () => `take ${prefix} ${describe(terms)}`,
     ({ queues }, call) => queues.take({ prefix: bytes(prefix), ...terms }, call, idempotency),
@@ -290,7 +290,7 @@ const restoreKey: Generator = (scene) => {
   const ttl = draws.ttl(key);
   const ttlMs = typeof ttl === "number" ? ttl : null;
   const deadLetter = random.chance(0.5) ? draws.name() : null;
-  const isJob = draws.has("job_states") && random.chance(0.3);
+  const isJob = random.chance(0.3);
   const job = isJob ? { ...draws.copiedJob(), deadLetter } : undefined;
   const contentType = draws.mark();
   const revisions = { version: 3, createRevision: 1, modRevision: 2 };
@@ -347,7 +347,7 @@ const inquire = ofNode("transactions_over_shards", ({ draws }) => {
 /** Closes a shard for a moment, as a switchover does that is undone. */
 const closeShard: Generator = async (scene) => {
   const shard = scene.cluster.nodes[0]?.meta.map?.shards.find(({ id }) => id > 0)?.id;
-  if (scene.draws.has("switchover") && shard !== undefined) {
+  if (shard !== undefined) {
     const gate = { type: "write_gate", number: Math.ceil(scene.now), standbyId: "s" };
     await scene.ask(() => "close", scene.ofNode(shard, { ...gate, isClosed: true }));
     await scene.insist("open", scene.ofNode(shard, { ...gate, isClosed: false }));

@@ -77,12 +77,8 @@ export class History {
   readonly #positions = new Map<number, number>();
   readonly #answers: Answer[] = [];
   readonly #excuses: Excuse[] = [];
-  /** The revisions of transactions whose rules have changed below feature level 8. */
-  readonly unjudged = new Set<number>();
-  /** The marks of jobs that have lost their last attempt below feature level 8. */
-  readonly #mayBeCopied = new Set<string>();
 
-  add({ shard, index, events }: ShardChanges, atMs: number, movesEveryJob: boolean): void {
+  add({ shard, index, events }: ShardChanges, atMs: number): void {
     if (index <= (this.#positions.get(shard) ?? 0)) {
       return;
     }
@@ -94,9 +90,6 @@ export class History {
       const after = versionOf(record);
       changes.push({ key, kind, revision, before, after, atMs, isReported: false });
       this.#changes.set(key, changes);
-      if (record?.job?.deadLetter && !movesEveryJob) {
-        this.#mayBeCopied.add(record.contentType);
-      }
     }
   }
 
@@ -124,11 +117,11 @@ export class History {
   check(): void {
     const all = [...this.#changes.values()].flat().sort((a, b) => a.revision - b.revision);
     const byRevision = Map.groupBy(all, ({ revision }) => revision);
-    for (const answer of this.#answers.filter(({ revision }) => !this.unjudged.has(revision))) {
+    for (const answer of this.#answers) {
       this.#checkAnswer(answer, byRevision.get(answer.revision) ?? []);
     }
     const marks = new Set<string>();
-    for (const change of all.filter(({ revision }) => !this.unjudged.has(revision))) {
+    for (const change of all) {
       this.#checkCause(change, byRevision.get(change.revision) ?? [], marks);
       marks.add(change.after?.contentType ?? "");
     }
@@ -179,9 +172,6 @@ export class History {
       return;
     }
     const isCopy = before === null && marks.has(mark) && mark.startsWith("mark/");
-    if (before === null && this.#mayBeCopied.has(mark)) {
-      return;
-    }
     check(!isCopy, "each job exists once", () => `this is a copy: ${describe(change)}`);
     const isExcused = this.#excuses.some(
       ({ covers, fromMs, untilMs }) => fromMs <= atMs && atMs <= untilMs && covers(key),

@@ -1,4 +1,4 @@
-import { newestFeatureLevel } from "../../../cluster/feature-level.ts";
+import { lowestServedLevel, newestFeatureLevel } from "../../../cluster/feature-level.ts";
 import { commandTypes } from "../../../storage/commands/command-table.ts";
 import { Prng } from "../../support/prng.ts";
 import { checkDigests, disagreementOf } from "../node/agreement.ts";
@@ -46,13 +46,13 @@ export async function runSeed(
       onLine?.(tail.at(-1)());
     };
     scenes.push(scene);
-    watch.follow(scene);
+    watch.reset();
     return scene;
   };
   let failure: string | null = null;
   let requests = 0;
   try {
-    const level = random.pick([2, 3, 5, 6, 6, 6, 6, 6, 7, newestFeatureLevel]);
+    const level = random.pick([lowestServedLevel, lowestServedLevel, newestFeatureLevel]);
     const scene = await start(random.chance(0.1) ? 3 : 1, level);
     scene.revives = seed % 3 === 2;
     await play(scene, watch).finally(() => (requests = scene.requests));
@@ -112,13 +112,13 @@ async function operate(scene: Scene, watch: LogWatch): Promise<void> {
     if (isOver()) {
       return;
     }
-    const isAimed = random.chance(0.8) && scene.draws.has("job_states");
+    const isAimed = random.chance(0.8);
     if (isAimed) {
       await Promise.race([openPart(scene, watch), cluster.time.pause(3000)]);
     }
     const level = cluster.machines[0].featureLevel;
     if (level < newestFeatureLevel && (isAimed || random.chance(0.5))) {
-      await upgrade(scene, Math.min(newestFeatureLevel, level + random.between(1, 2)));
+      await upgrade(scene, level + 1);
     } else {
       scene.note(() => "a node restarts");
       await scene.restart([random.pick(cluster.machines)]);

@@ -1,4 +1,3 @@
-import { hasFeature } from "../../../cluster/feature-level.ts";
 import type { ShardId } from "../../../cluster/types.ts";
 import { errorDefinitions, ServiceError } from "../../../server/base/api/errors.ts";
 import type { Call } from "../../../server/data/keyspace/call.ts";
@@ -50,7 +49,7 @@ export class Scene {
     const { time, machines } = cluster;
     this.cluster = cluster;
     this.random = random;
-    this.draws = new Draws(random.fork(), () => this.level);
+    this.draws = new Draws(random.fork());
     const onUnexpected = (error: unknown): void => this.fail(error);
     const terms = { timeoutMs: 2000, onUnexpected, token: () => null };
     this.#asking = new Asking({ time, random: random.fork(), machines, ...terms });
@@ -164,9 +163,6 @@ export class Scene {
   }
 
   #listen({ process }: Machine): void {
-    process?.node.hub.listen((changes) => {
-      const level = process.node.replicas.machine(changes.shard)?.featureLevel ?? 1;
-      this.history.add(changes, this.now, hasFeature(level, "postponed_dead_letters"));
-    });
+    process?.node.hub.listen((changes) => this.history.add(changes, this.now));
   }
 }

@@ -37,7 +37,7 @@ import type { AppliedStep, Part, Plan } from "./part.ts";
 export const healMs = 30_000;
 const operatorMs = 8000;
 /** Refusals that come from another feature, and so show that both have met. */
-export const meetings = /^(restoring|upgrade_pending|disk_full)$/;
+export const meetings = /^(restoring|disk_full)$/;
 
 /** The simulated cluster of one seed, its observers, and the means that all parts share. */
 export class Stage {

@@ -8,10 +8,10 @@ import { withCall } from "../node/calls.ts";
 import { ScriptedCluster } from "../node/scripted-cluster.ts";
 
 /** Starts a cluster with a namespace that has lease 1. */
-async function start(nodes: number, ttlSeconds: number, featureLevel = newestFeatureLevel) {
-  const config = { shards: 1, replicationFactor: nodes, featureLevel };
+async function start(nodes: number, ttlSeconds: number) {
+  const config = { shards: 1, replicationFactor: nodes };
   const cluster = await ScriptedCluster.start(nodes, config);
-  const isReady = () => cluster.nodes.every((it) => it.router.featureLevel === featureLevel);
+  const isReady = () => cluster.nodes.every((it) => it.router.featureLevel === newestFeatureLevel);
   await cluster.until(isReady, 30_000);
   const { deadlineMs } = cluster.context("n1");
   await cluster.run(
@@ -55,22 +55,20 @@ async function start(nodes: number, ttlSeconds: number, featureLevel = newestFea
   return { cluster, ids, leader, followers, replica, use, leases, isolate, endsAfter };
 }
 
-for (const level of [3, newestFeatureLevel]) {
-  test(`a lease of 20 s outlasts 22 s without a quorum at level ${level}`, async () => {
-    const { cluster, ids, leader, isolate, replica, endsAfter } = await start(3, 20, level);
-    ids.forEach(isolate);
-    await cluster.pass(22_000);
-    cluster.network.heal();
-    // Each new leader gives the lease its whole time again, also when leaderships gather.
-    let ledMs = 0;
-    for (let step = 0; step < 240; step++) {
-      const { term } = replica(leader).raft;
-      await cluster.pass(50);
-      ledMs = replica(leader).raft.term === term ? ledMs + 50 : 0;
-    }
-    await endsAfter(20_000 - ledMs);
-  });
-}
+test("a lease of 20 s outlasts 22 s without a quorum", async () => {
+  const { cluster, ids, leader, isolate, replica, endsAfter } = await start(3, 20);
+  ids.forEach(isolate);
+  await cluster.pass(22_000);
+  cluster.network.heal();
+  // Each new leader gives the lease its whole time again, also when leaderships gather.
+  let ledMs = 0;
+  for (let step = 0; step < 240; step++) {
+    const { term } = replica(leader).raft;
+    await cluster.pass(50);
+    ledMs = replica(leader).raft.term === term ? ledMs + 50 : 0;
+  }
+  await endsAfter(20_000 - ledMs);
+});
 
 test("a leader that was frozen gives a lease its whole time again", async () => {
   const { cluster, leader, replica, endsAfter } = await start(1, 5);
@@ -85,21 +83,19 @@ test("a leader that was frozen gives a lease its whole time again", async () => 
 const renew = async (namespace: Namespace, call: Call, id = 1n) =>
   (await namespace.renew(id, call)).ttlSeconds;
 
-for (const level of [3, newestFeatureLevel]) {
-  test(`every node knows of a renewal at level ${level}`, async () => {
-    const { cluster, ids, leader, followers, replica, use, endsAfter } = await start(3, 5, level);
-    await cluster.pass(3000);
-    const { lastIndex } = replica(leader).raft;
-    assert.equal(await use(followers[0] ?? "", renew), 5);
-    assert.equal(replica(leader).raft.lastIndex - lastIndex, level === 3 ? 1 : 0);
-    for (const id of ids) {
-      const lease = await use(id, (namespace, call) => namespace.lease(1n, false, call));
-      assert.equal(lease.remainingSeconds, 4);
-    }
-    await endsAfter(5000);
-    assert.equal(await use(leader, renew), 0);
-  });
-}
+test("every node knows of a renewal", async () => {
+  const { cluster, ids, leader, followers, replica, use, endsAfter } = await start(3, 5);
+  await cluster.pass(3000);
+  const { lastIndex } = replica(leader).raft;
+  assert.equal(await use(followers[0] ?? "", renew), 5);
+  assert.equal(replica(leader).raft.lastIndex - lastIndex, 0);
+  for (const id of ids) {
+    const lease = await use(id, (namespace, call) => namespace.lease(1n, false, call));
+    assert.equal(lease.remainingSeconds, 4);
+  }
+  await endsAfter(5000);
+  assert.equal(await use(leader, renew), 0);
+});
 
 test("renewals that arrive together share their messages, and keep their own answers", async () => {
   const { leader, followers, replica, use } = await start(3, 5);

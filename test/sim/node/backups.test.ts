@@ -220,11 +220,6 @@ test("a backup that nobody reads is given up", async () => {
   assert.match(await reading.rest(), /has stalled/);
 });
 
-test("a backup waits for feature level 3", async () => {
-  const cluster = await start({ shards: 1, featureLevel: 2 }, 1);
-  assert.match(await new Reading(cluster).step(), /^upgrade_pending/);
-});
-
 test("a half-restored cluster gives no backup", async () => {
   const cluster = await start({ shards: 1 }, 1);
   const earlier = new Reading(cluster);

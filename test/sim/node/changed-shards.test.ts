@@ -4,9 +4,9 @@ import { metaShard, NodeId, ShardId } from "../../../cluster/types.ts";
 import { ServiceError } from "../../../server/base/api/errors.ts";
 import { RecordReader } from "../../../storage/backup/records/records.ts";
 import { bareShards, Operator } from "../recovery/operator.ts";
-import { ask, ended, fill, groupOf, jobOf, moveMs, place } from "./moving.ts";
+import { ask, ended, fill, groupOf, jobOf, moveMs, place, start } from "./moving.ts";
 import { r1, withReader } from "./readers.ts";
-import { newestMap, reshape, startElastic } from "./reshaping.ts";
+import { newestMap, reshape } from "./reshaping.ts";
 import type { ScriptedCluster } from "./scripted-cluster.ts";
 import { singleItems } from "../../support/watch-items.ts";
 
@@ -34,7 +34,7 @@ for (const call of ["reconfiguration", "cancel"] as const) {
 }
 
 test("nobody can choose the leader of a shard that is being born", async () => {
-  const cluster = await startElastic(3, patient);
+  const cluster = await start(3, patient);
   const { id } = await reshape(cluster, { type: "add", count: 3, request: "a" });
   cluster.machine("n3").end("killed");
   const unborn = () => cluster.node("n1").meta.map?.shards.find(({ bornOn }) => bornOn);
@@ -49,7 +49,7 @@ test("nobody can choose the leader of a shard that is being born", async () => {
 });
 
 test("the birth of a shard is not reported as a loss of data", async () => {
-  const cluster = await startElastic(3, patient);
+  const cluster = await start(3, patient);
   const alarms: string[] = [];
   cluster.onNote = (what) => alarms.push(...(/recover plan/.test(what) ? [what] : []));
   // The nodes look for lost shards once a second, so the births must cover all parts of a second.
@@ -64,7 +64,7 @@ test("the birth of a shard is not reported as a loss of data", async () => {
 });
 
 test("a retired shard follows a higher factor, so backups survive the loss of its node", async () => {
-  const cluster = await startElastic(3, { ...patient, replicationFactor: 1 });
+  const cluster = await start(3, { ...patient, replicationFactor: 1 });
   await fill(cluster, 10);
   await retire(cluster, second);
   const [lost = assert.fail()] = newestMap(cluster).shards[second]?.voters ?? [];
@@ -78,7 +78,7 @@ test("a retired shard follows a higher factor, so backups survive the loss of it
 });
 
 test("a backup does not list a retired shard", async () => {
-  const cluster = await startElastic(1, patient);
+  const cluster = await start(1, patient);
   await retire(cluster, first);
   const listed = await cluster.run(
     "n1",
@@ -97,7 +97,7 @@ test("a backup does not list a retired shard", async () => {
 });
 
 test("a watch has the surviving keys after a recovery has aligned the arcs of its shard", async () => {
-  const cluster = await startElastic(5, patient);
+  const cluster = await start(5, patient);
   const operator = new Operator(cluster);
   const ids = (text: string) => text.split(" ").map(NodeId);
   await place(cluster, metaShard, ids("n2 n3 n4"));

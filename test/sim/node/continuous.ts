@@ -18,10 +18,10 @@ export const continuous = {
 export async function startAt(
   count: number,
   config: (at: number) => Partial<Config>,
-  featureLevel = newestFeatureLevel,
 ): Promise<ScriptedCluster> {
-  const cluster = await ScriptedCluster.start(count, (at) => ({ ...config(at), featureLevel }));
-  const isReady = () => cluster.nodes.every(({ router }) => router.featureLevel === featureLevel);
+  const cluster = await ScriptedCluster.start(count, config);
+  const isReady = () =>
+    cluster.nodes.every(({ router }) => router.featureLevel === newestFeatureLevel);
   await cluster.until(isReady, 9000);
   return cluster;
 }

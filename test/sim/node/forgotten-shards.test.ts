@@ -4,15 +4,15 @@ import { metaShard, NodeId, ShardId } from "../../../cluster/types.ts";
 import { ServiceError } from "../../../server/base/api/errors.ts";
 import { Operator } from "../recovery/operator.ts";
 import { arrange, freeze, lose, on, recover } from "./going-back.ts";
-import { change, ended, fill, leaderOf, moveMs } from "./moving.ts";
-import { checkFilled, reshape, startElastic } from "./reshaping.ts";
+import { change, ended, fill, leaderOf, moveMs, start } from "./moving.ts";
+import { checkFilled, reshape } from "./reshaping.ts";
 
 const old = ShardId(1);
 const added = ShardId(2);
 const config = { shards: 1, replaceAfterMs: 3_600_000 };
 
 test("a recovery ends although a shard of its plan is deleted meanwhile", async () => {
-  const cluster = await startElastic(5, config);
+  const cluster = await start(5, config);
   await arrange(cluster, [old]);
   await change(cluster, { type: "addShards", nodes: [NodeId("n4")] });
   const plan = await lose(cluster);
@@ -26,7 +26,7 @@ test("a recovery ends although a shard of its plan is deleted meanwhile", async 
 });
 
 test("a node forgets the leader of a deleted shard", async () => {
-  const cluster = await startElastic(3, config);
+  const cluster = await start(3, config);
   const { leaders } = cluster.node("n1");
   await change(cluster, { type: "addShards", nodes: [NodeId("n2")] });
   await cluster.until(() => leaders.term(added) > 0, moveMs);
@@ -40,7 +40,7 @@ test("a node forgets the leader of a deleted shard", async () => {
 });
 
 test("a replica of a shard that the recovered map never had is deleted, because its id is free", async () => {
-  const cluster = await startElastic(5, config);
+  const cluster = await start(5, config);
   await arrange(cluster, [metaShard]);
   freeze(cluster, [metaShard]);
   // A node has such a replica if it has lost its newer replica of the meta shard.
@@ -57,7 +57,7 @@ test("a replica of a shard that the recovered map never had is deleted, because 
 
 /** Lets the survivors of the meta shard stop just before a new shard gets its keys. */
 async function forgetFilling() {
-  const cluster = await startElastic(3, config);
+  const cluster = await start(3, config);
   await fill(cluster, 40);
   await cluster.pass(1000);
   const via = leaderOf(cluster, metaShard);

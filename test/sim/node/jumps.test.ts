@@ -6,7 +6,7 @@ import { restoredRevision } from "../../../storage/backup/records/namespace-reco
 import { bareShards, Operator } from "../recovery/operator.ts";
 import { arrange, doomed, lose, on, recover } from "./going-back.ts";
 import { todayMs } from "./machine.ts";
-import { place, start as startAt } from "./moving.ts";
+import { place } from "./moving.ts";
 import { names, recordOf, requestOf, restoreAll } from "./restore-requests.ts";
 import type { ScriptedCluster } from "./scripted-cluster.ts";
 import { startReady } from "./transaction-operations.ts";
@@ -60,19 +60,6 @@ for (const [clock, ms] of Object.entries({ right: todayMs, unset: 0, absurd: 1e1
     assert.ok(after > before && after < 1000 * (todayMs + hourMs), `${after} follows ${before}`);
   });
 }
-
-test("below feature level 6, tokens pass a missed restore and keep 15 digits", async () => {
-  const cluster = await startAt(5, { shards: 1, replaceAfterMs: 3_600_000, featureLevel: 5 });
-  await cluster.until(() => cluster.nodes.every((it) => it.router.featureLevel === 5), 20_000);
-  setClocks(cluster, todayMs);
-  await arrange(cluster, [metaShard, one]);
-  deafen(cluster);
-  await restoreAll(cluster, "n4", requestOf("r"));
-  const before = await tokenOf(cluster, "n4", "before");
-  await recover(cluster, await lose(cluster));
-  const after = await tokenOf(cluster, "n2", "after");
-  assert.ok(after > before && after < 1e15, `${after} follows ${before}`);
-});
 
 test("a restored namespace that starts empty continues below the next restore", async () => {
   const cluster = await start();

@@ -69,23 +69,6 @@ test("two dead nodes of a machine that runs are two failures", async () => {
   assert.ok(cluster.time.now - sinceMs > replaceAfterMs / 2);
 });
 
-test("nodes announce their machines after an upgrade, and the voters move apart", async () => {
-  const cluster = await start("aaabc", { featureLevel: 4, replaceAfterMs: 300_000 });
-  assert.ok(mapOf(cluster).nodes.every(({ machine }) => machine === undefined));
-  for (const machine of cluster.machines) {
-    machine.end("killed");
-    machine.featureLevel = 5;
-    await machine.start();
-  }
-  const machines = () => cluster.node("n1").meta.map?.nodes.map(({ machine }) => machine);
-  await cluster.until(() => machines()?.join("") === "aaabc", moveMs);
-  assert.ok(!isSpread(mapOf(cluster)));
-  const isCalm = (): boolean => !cluster.node("n1").meta.reconfigurations.some(isActive);
-  await cluster.until(() => isSpread(mapOf(cluster)) && isCalm(), 2 * moveMs);
-  const answer = await ask(cluster, "n1", (requests) => requests.canStop([NodeId("n2")]));
-  assert.deepEqual(answer.objections, []);
-});
-
 test("nodes that know only the first one find each other after a change of all addresses", async () => {
   const cluster = await start("a", { replaceAfterMs: 300_000 });
   const joined = ["n2", "n3", "n4"].map((id) => cluster.add(id, "n1", id, { machine: id }));

@@ -1,12 +1,10 @@
 import assert from "node:assert/strict";
-import { hasFeature } from "../../../cluster/feature-level.ts";
 import type { Status } from "../../../cluster/raft/status.ts";
 import type { MapChange } from "../../../cluster/sharding/cluster-map.ts";
 import { isActive, type Reconfiguration } from "../../../cluster/sharding/reconfiguration.ts";
 import { metaShard, type NodeId, type ShardId } from "../../../cluster/types.ts";
 import type { ClusterOperations } from "../../../server/base/api/operations.ts";
 import type { Config } from "../../../server/base/config/config.ts";
-import type { ClusterNode } from "../../../server/node/cluster-node.ts";
 import {
   decodeMetaOutcome,
   encodeMetaCommand,
@@ -37,9 +35,7 @@ export async function start(
 ): Promise<ScriptedCluster> {
   const settings = { shards: 4, replicationFactor: 3, replaceAfterMs: 5000, ...config };
   const cluster = await ScriptedCluster.start(count, settings, seed);
-  const isReady = ({ meta }: ClusterNode): boolean =>
-    meta.map !== null && hasFeature(meta.map.featureLevel, "jobs");
-  await cluster.until(() => cluster.nodes.every(isReady), moveMs);
+  await cluster.until(() => cluster.nodes.every(({ meta }) => meta.map !== null), moveMs);
   return cluster;
 }
 

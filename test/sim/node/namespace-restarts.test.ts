@@ -16,8 +16,8 @@ const keyOf = (name: string, modRevision: number, lease = 0n): NamespaceItem => 
 });
 const leaseOf = (id: bigint): NamespaceItem => ({ type: "lease", id, ttlSeconds: 600 });
 
-async function start(featureLevel?: number) {
-  const cluster = await startAt(1, () => ({ shards: 1 }), featureLevel);
+async function start() {
+  const cluster = await startAt(1, () => ({ shards: 1 }));
   await on(cluster, "n1", ({ reconfigurations }) =>
     reconfigurations.namespaces.put("shop", { quotaBytes: 5_000_000 }),
   );
@@ -96,10 +96,4 @@ test("a command of release 0.4.0 cannot write into a later load", async () => {
   }
   await last.end();
   assert.deepEqual((await contents()).slice(1), ["new"]);
-});
-
-test("below feature level 6, an interrupted load must be deleted", async () => {
-  const { load } = await start(5);
-  await load(0, 7, [keyOf("old", 7)]);
-  await assert.rejects(load(0, 7, []), /namespace delete shop/);
 });

@@ -1,7 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { NodeId } from "../../../cluster/types.ts";
-import type { ServiceError } from "../../../server/base/api/errors.ts";
 import type { Config } from "../../../server/base/config/config.ts";
 import { ask } from "./moving.ts";
 import { ScriptedCluster } from "./scripted-cluster.ts";
@@ -160,12 +159,4 @@ test("a transfer outranks the leader zones, until they change", async () => {
   await staysCalm(cluster, 10_000);
   await setZones(cluster, "z2");
   await cluster.until(() => leadersOf(cluster) === "n2", settleMs);
-});
-
-test("leader zones wait for the upgrade of all nodes", async () => {
-  const cluster = await start({ featureLevel: 4 });
-  const code = await ask(cluster, "n1", (requests, atMs) =>
-    requests.setLeaderZones(["z1"], atMs).catch((error: ServiceError) => error.code),
-  );
-  assert.equal(code, "upgrade_pending");
 });

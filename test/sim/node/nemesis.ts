@@ -1,4 +1,4 @@
-import { newestFeatureLevel } from "../../../cluster/feature-level.ts";
+import { lowestServedLevel, newestFeatureLevel } from "../../../cluster/feature-level.ts";
 import { metaShard, type NodeId, type ShardId } from "../../../cluster/types.ts";
 import { hasPassed } from "../../../server/node/membership/copies/rewinds.ts";
 import { encodeMetaCommand } from "../../../storage/commands/meta-commands.ts";
@@ -298,7 +298,7 @@ export class Nemesis {
    */
   #withRelease(kind: "restart" | "upgrade" | "downgrade", machine: Machine): Machine {
     const { machines, random, scenario } = this.#options;
-    const level = kind === "upgrade" ? newestFeatureLevel : scenario.oldLevel;
+    const level = kind === "upgrade" ? newestFeatureLevel : lowestServedLevel;
     // Do not choose a paused machine. Its process cannot be restarted now, so it would continue
     // with the old value of `featureLevel`.
     const others = machines.filter(

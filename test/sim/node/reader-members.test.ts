@@ -3,7 +3,7 @@ import { test } from "node:test";
 import { metaShard, NodeId } from "../../../cluster/types.ts";
 import { ServiceError } from "../../../server/base/api/errors.ts";
 import type { RecoveryPlan } from "../../../server/base/api/recovery.ts";
-import { ask, change, ended, moveMs, replicaCounts, start, votersOf } from "./moving.ts";
+import { ask, change, ended, moveMs, replicaCounts, votersOf } from "./moving.ts";
 import { reshape } from "./reshaping.ts";
 import type { ScriptedCluster } from "./scripted-cluster.ts";
 import { caughtUp, r1, readAtReader, recordOfReader, withReader } from "./readers.ts";
@@ -137,14 +137,6 @@ test("a reader that lost its data keeps its role", async () => {
   await cluster.until(() => replicaCounts(cluster)[r1] === 2, moveMs);
   assert.notEqual(recordOfReader(cluster)?.instanceId, lost);
   assert.equal(recordOfReader(cluster)?.role, "reader");
-});
-
-test("a cluster below feature level 3 refuses a reader", async () => {
-  const cluster = await start(1, { shards: 1, featureLevel: 2 });
-  await cluster.add(r1, "n1", r1, { role: "reader", featureLevel: 3 }).start();
-  await cluster.until(() => cluster.refusals.length > 0, 2 * moveMs);
-  assert.match(cluster.refusals.join(), /a reader needs feature level 3/);
-  assert.equal(recordOfReader(cluster), undefined);
 });
 
 test("a recovery takes the newest copy from a reader, and gives the vote to a voter", async () => {

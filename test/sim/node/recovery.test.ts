@@ -193,19 +193,6 @@ test("a shard without a survivor starts empty only by name", async () => {
   assert.ok(((await operator.put(via, "a", "new")) ?? 0) > recoveryJump);
 });
 
-test("a cluster of the previous release recovers once its survivor is upgraded", async () => {
-  const { cluster, operator } = await afterLoss(3, ["n2", "n3"], { featureLevel: 2 });
-  assertRefused(await operator.plan("n1"), /upgrade it first/);
-  const machine = cluster.machine("n1");
-  machine.end("killed");
-  machine.featureLevel = 3;
-  await machine.start();
-  await cluster.pass(3000);
-  accepted(await operator.recover("n1"));
-  assert.equal(cluster.node("n1").meta.map?.featureLevel, 3);
-  assert.equal(await operator.get("n1", "a"), "kept");
-});
-
 test("a survivor whose store was once damaged can start a shard empty", async () => {
   const { cluster, operator } = await afterLoss(4, ["n1"]);
   cluster.machine("n1").disk.loseFolders(["log"]);

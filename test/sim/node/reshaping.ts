@@ -1,19 +1,9 @@
 import assert from "node:assert/strict";
-import { hasFeature } from "../../../cluster/feature-level.ts";
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
 import type { Reconfiguration } from "../../../cluster/sharding/reconfiguration.ts";
 import type { ShardChange } from "../../../server/base/api/operations.ts";
-import type { Config } from "../../../server/base/config/config.ts";
-import { ask, moveMs, start } from "./moving.ts";
+import { ask, moveMs } from "./moving.ts";
 import type { ScriptedCluster } from "./scripted-cluster.ts";
-
-/** Starts a cluster and waits until it can change its shards. */
-export async function startElastic(count: number, config: Partial<Config>, seed = 1) {
-  const cluster = await start(count, config, seed);
-  const levels = () => cluster.nodes.map(({ meta }) => meta.map?.featureLevel ?? 0);
-  await cluster.until(() => levels().every((level) => hasFeature(level, "shard_jobs")), moveMs);
-  return cluster;
-}
 
 /** Starts a job through a node, and checks that the node knows it when it answers. */
 export async function reshape(

@@ -1,8 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { metaShard, ShardId } from "../../../cluster/types.ts";
-import { ask, checkGroups, ended, fill, groupOf, jobOf, moveMs } from "./moving.ts";
-import { checkFilled, newestMap, reshape, startElastic } from "./reshaping.ts";
+import { ask, checkGroups, ended, fill, groupOf, jobOf, moveMs, start } from "./moving.ts";
+import { checkFilled, newestMap, reshape } from "./reshaping.ts";
 import type { ScriptedCluster } from "./scripted-cluster.ts";
 
 const patient = { shards: 3, replaceAfterMs: 600_000 };
@@ -14,7 +14,7 @@ async function resize(cluster: ScriptedCluster, factor: number): Promise<void> {
 }
 
 test("the factor goes up and down, also to even numbers, and every key stays", async () => {
-  const cluster = await startElastic(5, { ...patient, replicationFactor: 1 });
+  const cluster = await start(5, { ...patient, replicationFactor: 1 });
   await fill(cluster, 60);
   for (const factor of [3, 5, 3, 4, 2, 1]) {
     await resize(cluster, factor);
@@ -25,7 +25,7 @@ test("the factor goes up and down, also to even numbers, and every key stays", a
 });
 
 test("five voters shrink to three while two nodes are dead: the live three remain", async () => {
-  const cluster = await startElastic(5, { ...patient, replicationFactor: 5 });
+  const cluster = await start(5, { ...patient, replicationFactor: 5 });
   await fill(cluster, 30);
   ["n2", "n4"].forEach((name) => cluster.machine(name).end("killed"));
   await cluster.pass(5000);
@@ -38,7 +38,7 @@ test("five voters shrink to three while two nodes are dead: the live three remai
 });
 
 test("a shrinking group chooses again if the voter that should stay dies", async () => {
-  const cluster = await startElastic(3, { ...patient, replicationFactor: 3 });
+  const cluster = await start(3, { ...patient, replicationFactor: 3 });
   await fill(cluster, 30);
   const { id } = await reshape(cluster, { type: "resize", factor: 1 });
   await cluster.until(() => jobOf(cluster, id).moves.length > 0, moveMs);
@@ -49,7 +49,7 @@ test("a shrinking group chooses again if the voter that should stay dies", async
 });
 
 test("a resize names the node that it waits for, and cancelling restores the factor", async () => {
-  const cluster = await startElastic(5, { ...patient, replicationFactor: 3 });
+  const cluster = await start(5, { ...patient, replicationFactor: 3 });
   cluster.machine("n5").end("killed");
   await cluster.pass(3000);
   const waiting = await reshape(cluster, { type: "resize", factor: 5 });

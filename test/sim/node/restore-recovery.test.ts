@@ -187,39 +187,36 @@ for (const step of ["never", "restore_load", "open"]) {
   });
 }
 
-for (const featureLevel of [5, 6]) {
-  test(`a job that adds a shard keeps no forgotten restore open at level ${featureLevel}`, async () => {
-    const cluster = await startAt(5, { shards: 2, replaceAfterMs: 3_600_000, featureLevel });
-    await cluster.until(() => cluster.node("n4").router.featureLevel === featureLevel, moveMs);
-    await arrange(cluster, [metaShard]);
-    const { meta } = cluster.node("n1");
-    const add = { type: "add", count: 1, request: "r" } as const;
-    const { id } = await ask(cluster, "n4", (requests, endMs) => requests.reshape(add, endMs));
-    const isDue = (job: Reconfiguration) => job.id === id && job.ring?.attempt !== null;
-    await cluster.until(() => meta.reconfigurations.some(isDue), moveMs);
-    freeze(cluster, [metaShard]);
-    await ended(cluster, id);
-    await restoreAll(cluster, "n4", guarded("r"));
-    const plan = await lose(cluster);
-    assert.ok(meta.reconfigurations.filter(isRingChange).some(isActive));
-    let wasExposed = false;
-    const look = (): void => {
-      wasExposed ||= meta.recovery !== null && !isRestoring(meta.restore) && !meta.access?.isOn;
-      cluster.process("n1").loop.after(1, look);
-    };
-    look();
-    await recover(cluster, plan);
-    await cluster.pass(3000);
-    assert.ok(lacksUsers(meta.restore));
-    assert.ok(!wasExposed || featureLevel < 6);
-    // The shards do not count the keys that return from the new shard.
-    await restoreAll(cluster, "n2", guarded("again")).catch((error: unknown) =>
-      assert.match(String(error), /is open, .* lost up to/),
-    );
-    await cluster.until(() => !meta.map?.shards.some(isUnfilled), moveMs);
-    await assertProtected(cluster);
-  });
-}
+test("a job that adds a shard keeps no forgotten restore open", async () => {
+  const cluster = await startAt(5, { shards: 2, replaceAfterMs: 3_600_000 });
+  await arrange(cluster, [metaShard]);
+  const { meta } = cluster.node("n1");
+  const add = { type: "add", count: 1, request: "r" } as const;
+  const { id } = await ask(cluster, "n4", (requests, endMs) => requests.reshape(add, endMs));
+  const isDue = (job: Reconfiguration) => job.id === id && job.ring?.attempt !== null;
+  await cluster.until(() => meta.reconfigurations.some(isDue), moveMs);
+  freeze(cluster, [metaShard]);
+  await ended(cluster, id);
+  await restoreAll(cluster, "n4", guarded("r"));
+  const plan = await lose(cluster);
+  assert.ok(meta.reconfigurations.filter(isRingChange).some(isActive));
+  let wasExposed = false;
+  const look = (): void => {
+    wasExposed ||= meta.recovery !== null && !isRestoring(meta.restore) && !meta.access?.isOn;
+    cluster.process("n1").loop.after(1, look);
+  };
+  look();
+  await recover(cluster, plan);
+  await cluster.pass(3000);
+  assert.ok(lacksUsers(meta.restore));
+  assert.ok(!wasExposed);
+  // The shards do not count the keys that return from the new shard.
+  await restoreAll(cluster, "n2", guarded("again")).catch((error: unknown) =>
+    assert.match(String(error), /is open, .* lost up to/),
+  );
+  await cluster.until(() => !meta.map?.shards.some(isUnfilled), moveMs);
+  await assertProtected(cluster);
+});
 
 test("restored keys without their users open when an administrator exists", async () => {
   const cluster = await start([metaShard], "open");

@@ -368,29 +368,6 @@ test("times to live begin when the restore is complete, not when the shards open
   assert.equal(await read(cluster, "n2", bytes("k0")), null);
 });
 
-test("login rules and limits wait for the upgrade of all nodes, also those of a backup", async () => {
-  const cluster = await ScriptedCluster.start(1, { shards: 1, featureLevel: 5 });
-  const limit = { operations: 1, bytes: null };
-  const user = { type: "user", user: { name: "bob", roles: [], tokens: [], limit } } as const;
-  const request = requestOf("run");
-  const outline = request.outline.toSpliced(1, 0, user);
-  const begun = attempt(cluster, "n1", ({ restorer }, on) =>
-    restorer.begin({ ...request, outline }, on),
-  );
-  assert.match(String(await begun), /^upgrade_pending/);
-  const applied = () => cluster.node("n1").replicas.metaMachine?.appliedIndex;
-  const before = applied();
-  for (const change of [
-    { type: "set_limit", user: "bob", ...limit },
-    { type: "add_login", user: "bob", issuer: "corp", claims: [{ name: "sub", value: "bob" }] },
-    { type: "delete_login", user: "bob", id: 1 },
-  ] as const) {
-    const outcome = attempt(cluster, "n1", ({ access }, on) => access.change(on.principal, change));
-    assert.match(JSON.stringify(await outcome), /"code":"upgrade_pending"/);
-  }
-  assert.equal(applied(), before, "an old replica could not decode such an entry");
-});
-
 test("a backup that does not fit or breaks a rule is refused before anything changes", async () => {
   const cluster = await start();
   const begin = async (request: RestoreRequest) =>

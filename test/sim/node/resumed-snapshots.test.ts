@@ -62,13 +62,6 @@ test("a snapshot continues where a broken connection has left it", async () => {
   assert.ok(seen.chunks < 250, `${seen.chunks} chunks`);
 });
 
-test("a snapshot starts again with a node that cannot continue it", async () => {
-  const { cluster, seen } = await halfCopied({ featureLevel: 2 });
-  await isolate(cluster, 5000);
-  await cluster.until(() => isCopied(cluster), 60_000);
-  assert.equal(seen.starts, 2);
-});
-
 test("a snapshot starts again after a long interruption, or a restart of its receiver", async () => {
   const { cluster, machine, seen } = await halfCopied();
   await isolate(cluster, 130_000);

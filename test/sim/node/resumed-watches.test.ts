@@ -1,6 +1,5 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { hasFeature } from "../../../cluster/feature-level.ts";
 import { NodeId, ShardId } from "../../../cluster/types.ts";
 import { bytes } from "../../support/shard-harness.ts";
 import { CountingWatcher, NumberedWrites } from "./move-watchers.ts";
@@ -12,8 +11,6 @@ const everything = { type: "prefix", prefix: bytes("") } as const;
 /** Writes 20 keys with continuous backup on, and keeps the id that a watcher has after each. */
 async function watchedCluster(backupFeedBytes: number) {
   const cluster = await start(3, { shards: 1, backupContinuous: true, backupFeedBytes });
-  const { meta } = cluster.node("n1");
-  await cluster.until(() => meta.map !== null && hasFeature(meta.map.featureLevel, "feed"), moveMs);
   const [writes, watcher] = [new NumberedWrites(cluster), new CountingWatcher(cluster, everything)];
   watcher.connect("n1");
   await cluster.until(() => watcher.isSynced, moveMs);

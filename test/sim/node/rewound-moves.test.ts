@@ -10,8 +10,8 @@ import { make } from "../../support/shard-harness.ts";
 import { bareShards, Operator } from "../recovery/operator.ts";
 import { arcSteps, nameOf } from "../resharding/steps.ts";
 import { type StepListener, Steps } from "../transactions/steps.ts";
-import { ended, fill, leaderOf, moveMs } from "./moving.ts";
-import { reshape, startElastic } from "./reshaping.ts";
+import { ended, fill, leaderOf, moveMs, start } from "./moving.ts";
+import { reshape } from "./reshaping.ts";
 import type { ScriptedCluster } from "./scripted-cluster.ts";
 
 /*
@@ -173,7 +173,7 @@ test("a transaction ends although the map has forgotten its home shard", async (
 
 /** Starts a cluster with keys and locks. The survivor leads no shard. */
 async function prepare(shards: number) {
-  const cluster = await startElastic(3, { shards, replaceAfterMs: 3_600_000 });
+  const cluster = await start(3, { shards, replaceAfterMs: 3_600_000 });
   await fill(cluster, filled.length);
   for (let at = 0; at < 8; at++) {
     assert.ok(await new Operator(cluster).lock("n1", `lock${at}`, "me"));

@@ -1,4 +1,4 @@
-import { firstFeatureLevel, newestFeatureLevel } from "../../../cluster/feature-level.ts";
+import { lowestServedLevel, newestFeatureLevel } from "../../../cluster/feature-level.ts";
 import type { NodeId } from "../../../cluster/types.ts";
 import { type Config, defaultConfig } from "../../../server/base/config/config.ts";
 import { Prng } from "../../support/prng.ts";
@@ -91,8 +91,6 @@ export interface Scenario {
   readonly access: "open" | "steady" | "changing";
   /** Number of nodes that start with the previous release. */
   readonly oldNodes: number;
-  /** Feature level of the previous release. */
-  readonly oldLevel: number;
   /** Time without contact to a node after which its replicas are replaced. */
   readonly replaceAfterMs: number;
   /** The `--machine` of each node that has one. */
@@ -170,7 +168,6 @@ export function drawScenario(seed: number): Scenario {
       "changing",
     ]),
     oldNodes,
-    oldLevel: new Prng(seed ^ 0x01d).pick([firstFeatureLevel, 2, 4, newestFeatureLevel - 1]),
     replaceAfterMs: new Prng(seed ^ 0xdead).pick([300_000, 300_000, 3000, 1000]),
   };
 }
@@ -180,7 +177,7 @@ export function configOf(scenario: Scenario, nodeId: NodeId, own: Partial<Config
   const isOld = own.join === undefined && Number(nodeId.slice(1)) <= scenario.oldNodes;
   return defaultConfig({
     nodeId,
-    featureLevel: isOld ? scenario.oldLevel : newestFeatureLevel,
+    featureLevel: isOld ? lowestServedLevel : newestFeatureLevel,
     shards: scenario.shards,
     replicationFactor: scenario.replicationFactor,
     tickMs: scenario.tickMs,

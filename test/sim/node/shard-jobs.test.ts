@@ -6,15 +6,15 @@ import { hasKeys } from "../../../cluster/sharding/shard-changes.ts";
 import { metaShard, NodeId, ShardId } from "../../../cluster/types.ts";
 import type { Config } from "../../../server/base/config/config.ts";
 import { retirementMs } from "../../../server/control/reconfiguration/shards/shard-steps.ts";
-import { ask, checkGroups, ended, fill, jobOf, leaderOf, moveMs } from "./moving.ts";
-import { checkFilled, newestMap, reshape, startElastic } from "./reshaping.ts";
+import { ask, checkGroups, ended, fill, jobOf, leaderOf, moveMs, start } from "./moving.ts";
+import { checkFilled, newestMap, reshape } from "./reshaping.ts";
 import type { ScriptedCluster } from "./scripted-cluster.ts";
 
 const keys = 80;
 const two = { shards: 2, replaceAfterMs: 600_000 };
 
 async function filled(nodes: number, config: Partial<Config> = two): Promise<ScriptedCluster> {
-  const cluster = await startElastic(nodes, config);
+  const cluster = await start(nodes, config);
   await fill(cluster, keys);
   return cluster;
 }

@@ -1,6 +1,5 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { hasFeature } from "../../../cluster/feature-level.ts";
 import { isActive } from "../../../cluster/sharding/reconfiguration.ts";
 import { ShardId } from "../../../cluster/types.ts";
 import type { ShardChange } from "../../../server/base/api/operations.ts";
@@ -29,10 +28,6 @@ const shardsIn = ({ id }: CountingWatcher) => [...(decodePositions(id ?? "")?.ke
 
 async function begin(nodes: number, config: Partial<Config>, seed = 1) {
   const cluster = await start(nodes, { replaceAfterMs: 600_000, ...config }, seed);
-  await cluster.until(
-    () => cluster.nodes.every(({ router }) => hasFeature(router.featureLevel, "shard_jobs")),
-    moveMs,
-  );
   return { cluster, writes: new NumberedWrites(cluster) };
 }
 

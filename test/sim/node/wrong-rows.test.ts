@@ -1,6 +1,5 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { newestFeatureLevel } from "../../../cluster/feature-level.ts";
 import { ShardId } from "../../../cluster/types.ts";
 import type { ClusterNode } from "../../../server/node/cluster-node.ts";
 import { decodeRecordBatches } from "../../../storage/backup/records/records.ts";
@@ -234,18 +233,4 @@ test("replicas that have not compared their rows do not outvote accepted ones", 
   };
   await cluster.until(isRepaired, 600_000);
   assert.equal(await backUp(cluster), "a,b,c");
-});
-
-test("a cluster that may have nodes of earlier releases reports no wrong rows", async () => {
-  const cluster = await withReturnedKey(3, () => ["n3"], 10_000, { featureLevel: 6 });
-  await cluster.pass(30_000);
-  assert.ok(isWhole(cluster));
-  assert.equal(nodesWithB(cluster), 1);
-  for (const machine of cluster.machines) {
-    machine.end("killed");
-    machine.featureLevel = newestFeatureLevel;
-    await machine.start();
-    await cluster.until(() => cluster.machines.every(isSettled), 30_000);
-  }
-  await cluster.until(() => nodesWithB(cluster) === 0 && isWhole(cluster), 60_000);
 });

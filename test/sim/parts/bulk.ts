@@ -127,8 +127,7 @@ export class Bulk implements Part {
     const { counters, revisions } = round;
     const ending = await this.#send((keyspace, call) => {
       round.user = round.user === undefined ? call.principal.user : round.user;
-      // At the first level, a shard forgets answers after a number of entries.
-      if (round.user !== call.principal.user || this.#stage.map?.featureLevel === 1) {
+      if (round.user !== call.principal.user) {
         throw new ServiceError("forbidden", "this batch cannot be repeated");
       }
       const batch = {

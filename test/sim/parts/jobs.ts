@@ -1,4 +1,3 @@
-import { hasFeature } from "../../../cluster/feature-level.ts";
 import { isActive, isRingChange } from "../../../cluster/sharding/reconfiguration.ts";
 import { hasKeys } from "../../../cluster/sharding/shard-changes.ts";
 import { metaShard, NodeId } from "../../../cluster/types.ts";
@@ -104,7 +103,7 @@ export function drains(stage: Stage): Part {
 export const joins =
   (role: "voter" | "reader"): PartMaker =>
   (stage) => {
-    const { time, machines, scenario, note, coverage } = stage;
+    const { time, machines, scenario, note } = stage;
     const random = stage.random.fork();
     const id = NodeId(role === "reader" ? "r1" : `n${scenario.nodes + 1}`);
     const join = machines.map((machine) => `${machine.id}:7080`);
@@ -126,9 +125,8 @@ export const joins =
         time.after(delayMs, () => comesFirst || start());
       },
       onFatal: (machine, error) => {
-        // Readers need their feature level. A revived map may have forgotten the node.
-        const isEarly = role === "reader" && !hasFeature(stage.map?.featureLevel ?? 0, "readers");
-        const mayRefuse = isEarly || stage.logs.revivedMs.has(metaShard);
+        // A revived map may have forgotten the node.
+        const mayRefuse = stage.logs.revivedMs.has(metaShard);
         if (
           machine.id !== id ||
           !machines.includes(machine) ||
@@ -136,8 +134,6 @@ export const joins =
           !mayRefuse
         ) {
           return false;
-        } else if (isEarly) {
-          coverage.add("readers", time.now, time.now);
         }
         startEmptyLater(stage, machine);
         return true;

@@ -1,4 +1,3 @@
-import { hasFeature } from "../../../cluster/feature-level.ts";
 import { kvModel } from "../../checkers/kv-model.ts";
 import { checkLinearizable } from "../../checkers/linearizability.ts";
 import { checkLocks } from "../../checkers/locks.ts";
@@ -98,9 +97,8 @@ function checkHistory({ scenario, count, network }: Stage, history: History): vo
     count("histories", verdict);
   }
   const { grants, fencedWrites, lostWaits, mortals, jobs } = history;
-  const hasClaims = scenario.oldNodes === 0 || hasFeature(scenario.oldLevel, "lock_claims");
   const problems = {
-    locks: checkLocks(grants, fencedWrites, lostWaits, hasClaims),
+    locks: checkLocks(grants, fencedWrites, lostWaits),
     ttl: checkMortals(mortals, scenario.drift),
     queues: checkQueues(jobs, scenario.drift, network.resetsMs),
   };

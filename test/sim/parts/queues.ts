@@ -1,4 +1,3 @@
-import { hasFeature } from "../../../cluster/feature-level.ts";
 import { ServiceError } from "../../../server/base/api/errors.ts";
 import type { TakenKey } from "../../../server/base/api/service.ts";
 import type { Call } from "../../../server/data/keyspace/call.ts";
@@ -359,10 +358,7 @@ export class Queues implements Part {
     return this.#stage.request(
       "queues",
       true,
-      ({ keyspace, queues, meta }, call) =>
-        meta.map !== null && hasFeature(meta.map.featureLevel, "kept_choices")
-          ? run({ keyspace, queues }, call)
-          : Promise.reject(new ServiceError("upgrade_pending", "no retries yet")),
+      ({ keyspace, queues }, call) => run({ keyspace, queues }, call),
       this.#generation,
     );
   }

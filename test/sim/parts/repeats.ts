@@ -1,4 +1,3 @@
-import { hasFeature } from "../../../cluster/feature-level.ts";
 import { ServiceError } from "../../../server/base/api/errors.ts";
 import { nodeItself } from "../../../server/base/api/principal.ts";
 import type { Call } from "../../../server/data/keyspace/call.ts";
@@ -151,8 +150,7 @@ export function repeats(stage: Stage, random: Prng): Part {
     let user: string | null | undefined;
     const keyed: Run = async (node, call) => {
       user = user === undefined ? call.principal.user : user;
-      const level = node.router.hasTable ? node.router.featureLevel : 1;
-      refuseUnless(user === call.principal.user && hasFeature(level, "keyed_routes"));
+      refuseUnless(user === call.principal.user);
       return request(node, call, { key, fingerprint: "f", client: "c1" });
     };
     const first = (await send(write)) && ((await send(keyed)) ?? (await send(keyed)));

@@ -116,7 +116,7 @@ export class WholeRestore implements Part {
   }
 
   holdsClients(): boolean {
-    return !this.#hasBegun && this.#obstacle !== null && !/upgrade_pending/.test(this.#obstacle);
+    return !this.#hasBegun && this.#obstacle !== null;
   }
 
   busy(): string | null {

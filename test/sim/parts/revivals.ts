@@ -1,8 +1,6 @@
-import { hasFeature } from "../../../cluster/feature-level.ts";
 import type { ShardId } from "../../../cluster/types.ts";
 import { ServiceError } from "../../../server/base/api/errors.ts";
 import { positionAt } from "../../../server/data/watch/positions.ts";
-import { KvStateMachine } from "../../../storage/machine/kv-state-machine.ts";
 import type { Part } from "../engine/part.ts";
 import type { Stage } from "../engine/stage.ts";
 import { bytes } from "../node/simulated-door.ts";
@@ -20,7 +18,6 @@ export function heldLocks(stage: Stage): Part {
   const held = new Set<string>();
   /** For each shard, the last position of any replica before a recovery. */
   const positions = new Map<ShardId, number>();
-  const closed = new Set<ShardId>();
   let highest = 0;
   const lock = async (name: string): Promise<void> => {
     const request = acquire(name, "before", hourMs);
@@ -47,7 +44,7 @@ export function heldLocks(stage: Stage): Part {
     );
     const token = result?.type === "lock_held" ? result.token : null;
     // A lock that has moved may have been in a revived shard, or have left it in time.
-    const isOpen = generation.isOver && (stage.hasMoved || closed.has(shard));
+    const isOpen = generation.isOver && stage.hasMoved;
     check(
       isOpen || (token !== null) === isRevived,
       "only revived shards end locks",
@@ -66,7 +63,6 @@ export function heldLocks(stage: Stage): Part {
         () => Promise.all(wanted.filter((it) => !held.has(it)).map(lock)),
       ),
     look: () => {
-      shardsThatKeepLocks(stage).forEach((shard) => closed.add(shard));
       for (const { shard, machine } of generation.isOver
         ? []
         : stage.nodes.flatMap((it) => [...it.multiRaft.replicas()])) {
@@ -80,16 +76,6 @@ export function heldLocks(stage: Stage): Part {
     stop: loops.stop,
     check: () => Promise.all([...held].map(checkLock)),
   };
-}
-
-/** Returns the shards that a restore has closed, if a recovery would not end their locks yet. */
-function shardsThatKeepLocks({ nodes }: Stage): ShardId[] {
-  return nodes
-    .flatMap((node) => [...node.multiRaft.replicas()].map(({ machine }) => machine))
-    .filter((machine) => machine instanceof KvStateMachine)
-    .filter(({ restoreProgress }) => restoreProgress.stage !== "open")
-    .filter(({ featureLevel }) => !hasFeature(featureLevel, "closed_revivals"))
-    .map(({ shard }) => shard);
 }
 
 /** Checks that a watch from before a recovery starts again. */

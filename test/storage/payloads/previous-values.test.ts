@@ -1,6 +1,5 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { newestFeatureLevel } from "../../../cluster/feature-level.ts";
 import type { Revision } from "../../../cluster/types.ts";
 import { readChanges } from "../../../server/data/watch/changes.ts";
 import { positionAt } from "../../../server/data/watch/positions.ts";
@@ -19,7 +18,7 @@ import { smallLimits } from "./rig.ts";
 import { recomputeDigest } from "../../support/rows.ts";
 
 /** Returns a shard on payload files, and counts the reads of these files. */
-async function open(historyBytes = 1_000_000, level = newestFeatureLevel) {
+async function open(historyBytes = 1_000_000) {
   const disk = new PayloadDisk();
   const real = disk.open(async (change) => change());
   const reads = { now: 0, ahead: 0 };
@@ -38,7 +37,6 @@ async function open(historyBytes = 1_000_000, level = newestFeatureLevel) {
   const inner = Object.assign(new MemoryDatabase(), { readAhead });
   const limits = smallLimits;
   const store = new PayloadStore({ log: new MemoryDatabase(), state: inner, files, limits });
-  store.follow(level);
   const shard = await ShardHarness.create({ historyBytes }, store.state);
   const write = async (command: Command) => {
     const result = shard.run(command);
@@ -141,14 +139,6 @@ test("a put refuses a damaged head", async () => {
   await write(make.put("k", a));
   await changeStubs((stub) => ({ ...stub, rest: stub.rest.with(3, (stub.rest[3] ?? 0) ^ 1) }));
   assert.throws(() => shard.run(make.put("k", b)), { code: "corrupt" });
-});
-
-test("below feature level 5, a head has no checksum, and its row is read whole", async () => {
-  const { reads, write, watched } = await open(1_000_000, 4);
-  await write(make.put("k", a));
-  await write(make.put("k", b));
-  assert.equal(reads.now, 1);
-  assert.deepEqual(watched(), [null, a]);
 });
 
 test("a short history has the right old values, whatever the collector does", async () => {

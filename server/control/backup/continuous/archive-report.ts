@@ -10,7 +10,7 @@ export interface ArchiveReport extends ArchiveMarks {
   /** The same for a chain that has been seen to restore its end. */
   readonly pointAgeMs: number | null;
   readonly obstacle: string | null;
-  /** Sent only on request, because release 0.5.0 refuses further bytes. */
+  /** Sent only on request. */
   readonly contact?: ContactReport;
 }
 

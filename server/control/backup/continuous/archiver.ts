@@ -3,7 +3,6 @@
  * deputy. The writer runs a round at each interval. Every other node asks it for a report every
  * second, and so learns which changes are stored, and whether a promotion may close the cluster.
  */
-import { hasFeature } from "../../../../cluster/feature-level.ts";
 import type { ArchiverRecord } from "../../../../cluster/sharding/cluster-map.ts";
 import { metaShard } from "../../../../cluster/types.ts";
 import { jumpMs } from "../../../../storage/backup/files/lineage.ts";
@@ -157,10 +156,6 @@ export class Archiver implements ContinuousBackup {
     if (this.#settings === null || map === null || (this.#own !== null && storeOf === null)) {
       return;
     }
-    if (!hasFeature(map.featureLevel, "feed")) {
-      this.#obstacle = "it needs feature level 4: upgrade all nodes first";
-      return;
-    }
     if (this.#isWriter() !== (this.#writer !== null)) {
       this.#changeWriter(this.#isWriter() ? (storeOf?.(map.clusterId) ?? null) : null);
     }
@@ -252,7 +247,6 @@ export class Archiver implements ContinuousBackup {
     return (
       this.#settings !== null &&
       (this.#own === null || this.#options.storeOf !== null) &&
-      hasFeature(meta.map?.featureLevel ?? 0, "feed") &&
       !isRestoring(meta.restore) &&
       !isReplaced(this.#core.meta)
     );

@@ -6,7 +6,6 @@
  * chain.
  */
 import { basename } from "node:path";
-import { hasFeature } from "../../../../cluster/feature-level.ts";
 import { chainName, isSameSegment } from "../../../../storage/backup/archive/chains.ts";
 import { allKeysOf } from "../../../../storage/backup/records/counts.ts";
 import { hasCode } from "../../../../storage/backup/targets/backup-error.ts";
@@ -155,10 +154,6 @@ export class ChainWriter {
     return JSON.stringify([scheduled?.target, manual?.target, manual?.atMs]);
   }
 
-  get #hasLineages(): boolean {
-    return hasFeature(this.#core.meta.map?.featureLevel ?? 0, "lineages");
-  }
-
   /**
    * Stores the next segment, or a sign of life if nothing has changed. When it resolves, the chain
    * has all changes acknowledged before the call. After a `Gap`, the next one begins anew.
@@ -226,7 +221,7 @@ export class ChainWriter {
     if (lineage?.locks !== undefined && (!isClosedForWrites(closure) || awaitsFinal(closure))) {
       return false;
     }
-    return this.#signs.works && (!this.#hasLineages || lineage !== undefined);
+    return this.#signs.works && lineage !== undefined;
   }
 
   /** Stores a heartbeat, which says that the cluster still has the state of its last segment. */
@@ -235,7 +230,7 @@ export class ChainWriter {
     observed: ObservedCluster,
     work: Work,
   ): Promise<void> {
-    const before = this.#hasLineages ? last.manifest.lineage : undefined;
+    const before = last.manifest.lineage;
     const lineage = before && this.#extendLineage(before, last.number, observed);
     this.#last = { ...last, manifest: { ...last.manifest, ...(lineage && { lineage }) } };
     this.#spanEndMs = observed.clockMs;
@@ -313,10 +308,10 @@ export class ChainWriter {
     }
     const { scheduled = null, manual = null } = this.#backups ?? {};
     const bases = [scheduled, manual].filter((base) => this.#isContinuedByChain(base));
-    const before = this.#hasLineages ? await this.#lineageSoFar(work) : null;
+    const before = await this.#lineageSoFar(work);
     const isNew = ({ manifest }: BaseBackup): boolean =>
       manifest.revision >= (last?.manifest.revision ?? 0) ||
-      (before !== null && !before.bases.some(({ id }) => id === manifest.backup_id));
+      !before.bases.some(({ id }) => id === manifest.backup_id);
     const isIdle = last !== null && isUnchanged(last, observed);
     // Without a prepared part, nothing can change a lock of a closed cluster.
     const hasLocks = isIdle && isEnding && (await holdsLocks(this.#core, observed, work.signal));
@@ -327,14 +322,14 @@ export class ChainWriter {
       return true;
     }
     const place = this.#nextPlace();
-    const lineage = before && this.#extendLineage(before, place.number, observed);
-    const next = before && lineage && (await this.#stampLineage(before, lineage, bases, work));
-    const takenAtMs = lineage?.spans.at(-1)?.until_ms ?? observed.takenAtMs;
+    const lineage = this.#extendLineage(before, place.number, observed);
+    const next = await this.#stampLineage(before, lineage, bases, work);
+    const takenAtMs = lineage.spans.at(-1)?.until_ms ?? observed.takenAtMs;
     const content = { place, observed: { ...observed, takenAtMs }, lineage: next, hasLocks };
     await this.#write(content, bases, work);
     this.#spanEndMs = observed.clockMs;
     // A failed heartbeat does no harm here, because the new segment has the same information.
-    if (lineage !== null && this.#last !== null) {
+    if (this.#last !== null) {
       await this.#signs.sign(this.#last, work).catch(() => {});
     }
     return isIdle;
@@ -371,13 +366,11 @@ export class ChainWriter {
     const continues = [...(ancestor ? [ancestor] : []), ...(meta.backups.segments?.pending ?? [])]
       .filter(({ chain }) => chain < this.#nextPlace().chain)
       .map(({ chain, number, stamp }) => ({ chain, number, stamp }));
-    const mayName =
-      continues.length > 0 && hasFeature(meta.map?.featureLevel ?? 0, "standby_descent");
     return {
       ...empty,
       branch,
       fork,
-      ...(mayName && { continues }),
+      ...(continues.length > 0 && { continues }),
       after: isRestored ? await marks() : after,
     };
   }
@@ -446,9 +439,7 @@ export class ChainWriter {
     const writer = new SegmentWriter(this.#core, this.#feeds, plan, work);
     await writer.close();
     // Reserve after closing the revision: a clone that has the reservation then has all changes.
-    if (lineage !== null) {
-      await this.#reserve({ ...place, branch: lineage.branch, stamp: lineage.stamp });
-    }
+    await this.#reserve({ ...place, branch: lineage.branch, stamp: lineage.stamp });
     this.#last = await writer.write(this.#store);
     this.#newestChain = Math.max(this.#newestChain ?? 0, place.chain);
     this.damage = last && this.damage;

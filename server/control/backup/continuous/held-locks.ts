@@ -1,4 +1,3 @@
-import { hasFeature } from "../../../../cluster/feature-level.ts";
 import type { MovedLock } from "../../../../storage/commands/moved-locks.ts";
 import { ownContext } from "../../../base/api/service.ts";
 import type { NodeCore } from "../../../routing/node-core.ts";
@@ -10,22 +9,20 @@ const linearizable = { type: "linearizable" } as const;
 /** Yields the locks and claims of a closed cluster, some at a time. It changes none of them. */
 export async function* heldLocks(
   { env, router }: NodeCore,
-  { map, shards }: ObservedCluster,
+  { shards }: ObservedCluster,
   signal: AbortSignal,
 ): AsyncGenerator<readonly MovedLock[]> {
-  if (hasFeature(map.featureLevel, "moved_locks")) {
-    for (const { id } of shards) {
-      let start: Uint8Array | null = new Uint8Array(0);
-      while (start !== null) {
-        const context = ownContext(env.clock() + requestMs, { signal });
-        const query = { type: "held_locks", start } as const;
-        const { value } = await router.queryShard(id, query, linearizable, context);
-        if (value.type !== "held_locks") {
-          throw new Error(`shard ${id} has not listed its locks`);
-        }
-        yield value.locks;
-        start = value.next;
+  for (const { id } of shards) {
+    let start: Uint8Array | null = new Uint8Array(0);
+    while (start !== null) {
+      const context = ownContext(env.clock() + requestMs, { signal });
+      const query = { type: "held_locks", start } as const;
+      const { value } = await router.queryShard(id, query, linearizable, context);
+      if (value.type !== "held_locks") {
+        throw new Error(`shard ${id} has not listed its locks`);
       }
+      yield value.locks;
+      start = value.next;
     }
   }
 }

@@ -5,7 +5,6 @@
  * node can finish the closing if this one dies.
  */
 import { messageOf } from "../../../../cluster/errors.ts";
-import { hasFeature } from "../../../../cluster/feature-level.ts";
 import { BackupError } from "../../../../storage/backup/targets/backup-error.ts";
 import { failover } from "../../../../storage/backup/archive/promotion-record.ts";
 import { type Closure, isShut } from "../../../../storage/commands/closure.ts";
@@ -183,7 +182,6 @@ export class PromotionChecker {
     const { meta } = this.#core;
     return (
       record !== null &&
-      hasFeature(meta.map?.featureLevel ?? 0, "promotion_records") &&
       !isRestoring(meta.restore) &&
       record.revision >= restoredRevisionOf(meta.restore) &&
       !promotionsOf(this.#core).some(({ id }) => id === record.id)

@@ -30,7 +30,7 @@ export interface SegmentPlan {
   readonly last: StoredSegment | null;
   readonly observed: ObservedCluster;
   /** The lineage so far, without the changes of this segment. */
-  readonly lineage: Lineage | null;
+  readonly lineage: Lineage;
   /** The revision of the newest base, and one that the segment must exceed. */
   readonly baseRevision: number;
   readonly above: number;
@@ -83,8 +83,7 @@ export class SegmentWriter {
       ...(this.#locks > 0 && { locks: this.#locks }),
       changes: it.changes === null ? null : it.changes + this.#changes,
     });
-    const lineageOf = lineage === null ? undefined : () => counted(lineage);
-    const manifest = await store.append(place, this.#blocks(), lineageOf, this.#work);
+    const manifest = await store.append(place, this.#blocks(), () => counted(lineage), this.#work);
     return { ...place, manifest, state: this.#state() };
   }
 
@@ -185,7 +184,7 @@ export class SegmentWriter {
 
   async *#copyLocks(): AsyncGenerator<Uint8Array> {
     const { observed, lineage } = this.#plan;
-    const stamp = lineage?.stamp ?? "";
+    const { stamp } = lineage;
     for await (const locks of heldLocks(this.#core, observed, this.#work.signal)) {
       for (const lock of locks) {
         this.#writer.add({ type: "answer", ...answerOfLock({ stamp, lock }) });

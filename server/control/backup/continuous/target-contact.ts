@@ -76,7 +76,7 @@ export class TargetContact {
     this.#contactMs = -Infinity;
   }
 
-  /** Adopts the writer's time of the last contact. A writer of release 0.5.0 reports none. */
+  /** Adopts the writer's time of the last contact. */
   adopt(report: ContactReport | undefined, askedMs: number): void {
     if (report?.isChecking !== true) {
       this.#contactMs = askedMs - (report?.contactAgeMs ?? Infinity);

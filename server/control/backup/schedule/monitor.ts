@@ -1,5 +1,4 @@
 import { resolve } from "node:path";
-import { hasFeature } from "../../../../cluster/feature-level.ts";
 import type { ClusterMap } from "../../../../cluster/sharding/cluster-map.ts";
 import { namespacesOf } from "../../../../cluster/sharding/namespace-changes.ts";
 import { parseTarget } from "../../../../storage/backup/targets/open-target.ts";
@@ -64,7 +63,7 @@ export function backupMonitorOf(
     store,
     continuous: node.archiver,
     incarnation: `${env.instanceId}/${env.incarnation}`,
-    map: () => meta.map,
+    map: () => (node.router.awaitsLevel ? null : meta.map),
     ledger: () => meta.backups,
     hasLeader: () =>
       leaderOf(metaShard) !== null &&
@@ -89,7 +88,6 @@ function obstacleIn(mark: RestoreMark | null): string | null {
   return isRestoring(mark) ? "a restore is not complete" : null;
 }
 
-const upgradeFirst = "backups need feature level 3: upgrade all nodes first, see docs/upgrade.md";
 /** A reported backup may be this far in the future, because clocks differ. */
 const futureMaxMs = 3_600_000;
 
@@ -176,26 +174,18 @@ export class BackupMonitor implements BackupHistory {
 
   async report(reported: ReportedBackup): Promise<void> {
     const { config, propose, wallClock } = this.#options;
-    const map = this.#options.map();
-    if (map === null) {
+    if (this.#options.map() === null) {
       throw notStarted();
     }
     if (reported.atMs > wallClock() + futureMaxMs) {
       throw new ServiceError("bad_request", "the time of the backup is in the future");
-    }
-    if (!hasFeature(map.featureLevel, "backup_ledger")) {
-      throw new ServiceError("upgrade_pending", upgradeFirst);
     }
     const backup = { ...reported, node: config.nodeId };
     await propose({ type: "backup", ifStep: 0, change: { type: "manual", backup } });
   }
 
   #obstacle(): string | null {
-    const map = this.#options.map();
-    if (map === null) {
-      return "this node is starting";
-    }
-    return hasFeature(map.featureLevel, "backup_ledger") ? this.#options.obstacle() : upgradeFirst;
+    return this.#options.map() === null ? "this node is starting" : this.#options.obstacle();
   }
 
   #warnOfOmission(namespace: string, target: string): void {

@@ -17,7 +17,6 @@ import { isOfOutage, notStarted, ServiceError } from "../../../base/api/errors.t
 import type { KeyedChange, MapChangeCommand } from "../../../base/api/meta-changes.ts";
 import type { DeletionOptions, NamespaceOperations } from "../../../base/api/namespaces.ts";
 import { WriteTracker } from "../../../base/api/writes.ts";
-import { requireFeature } from "../../../data/keyspace/shard-rules.ts";
 import type { Log } from "../../../base/runtime/log.ts";
 import { pause } from "../../../base/runtime/timers.ts";
 import { inSlices, type Slicing } from "../shards/time-slices.ts";
@@ -101,7 +100,6 @@ export class NamespaceRequests implements NamespaceOperations {
     checkName(name);
     await this.#options.catchUp();
     const decide = async (map: ClusterMap): Promise<MapChange | null> => {
-      requireFeature(map, "namespaces", "a namespace");
       const old = namespaceNamed(map, name);
       const before = old?.namespace ?? namespaceDefaults;
       const { quotaBytes = before.quotaBytes, historyMs = before.historyMs } = settings;
@@ -126,7 +124,7 @@ export class NamespaceRequests implements NamespaceOperations {
     }
   }
 
-  /** Records that a load begins. Needs the feature `noted_loads`. */
+  /** Records that a load begins. */
   noteLoad(id: ShardId, deadlineMs: number, aboveEpoch = 0): Promise<void> {
     return WriteTracker.during((writes) =>
       this.#change(deadlineMs, writes, (map) => {

@@ -1,4 +1,3 @@
-import { hasFeature } from "../../../../cluster/feature-level.ts";
 import type { ClusterMap } from "../../../../cluster/sharding/cluster-map.ts";
 import type { ReplicaMove } from "../../../../cluster/sharding/reconfiguration.ts";
 import { metaShard, type NodeId, type ShardId } from "../../../../cluster/types.ts";
@@ -53,16 +52,11 @@ export class GroupReports {
     );
   }
 
-  /**
-   * Returns whether the copy of a shard to a node progresses. Null if that is not known, because
-   * some nodes run an older release.
-   */
-  isCopying(shard: ShardId, id: NodeId): boolean | null {
-    return hasFeature(this.#map.featureLevel, "copy_progress")
-      ? [...this.#reports.values()].some(({ copies }) =>
-          copies.some((copy) => copy.shard === shard && copy.to === id),
-        )
-      : null;
+  /** Returns whether the copy of a shard to a node progresses. */
+  isCopying(shard: ShardId, id: NodeId): boolean {
+    return [...this.#reports.values()].some(({ copies }) =>
+      copies.some((copy) => copy.shard === shard && copy.to === id),
+    );
   }
 
   /** Returns whether any node leads this shard, even one with an older cluster map. */

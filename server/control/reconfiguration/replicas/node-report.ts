@@ -1,4 +1,3 @@
-import { hasFeature } from "../../../../cluster/feature-level.ts";
 import type { MultiRaft } from "../../../../cluster/multiraft/multi-raft.ts";
 import type { Replica } from "../../../../cluster/multiraft/replica/replica.ts";
 import type { LogOutline } from "../../../../cluster/multiraft/interfaces/term-history.ts";
@@ -40,11 +39,11 @@ export interface NodeReport {
   readonly held: readonly ShardId[];
   /** The groups that the node leads. */
   readonly led: readonly GroupReport[];
-  /** The copies from this node that progress. Empty without the feature `copy_progress`. */
+  /** The copies from this node that progress. */
   readonly copies: readonly CopyReport[];
   /** Retired shards that a transaction in one of the led groups still needs. */
   readonly needed: readonly ShardId[];
-  /** The logs of the led groups, in their order. Only on request, and not from older releases. */
+  /** The logs of the led groups, in their order. Only on request. */
   readonly outlines?: readonly LogOutline[];
 }
 
@@ -56,10 +55,9 @@ export function reportOf(
   withOutlines = false,
 ): NodeReport {
   const replicas = [...multiRaft.replicas()];
-  const senders = map !== null && hasFeature(map.featureLevel, "copy_progress") ? replicas : [];
   return {
     epoch: map?.epoch ?? 0,
-    copies: senders.flatMap((replica) =>
+    copies: replicas.flatMap((replica) =>
       multiRaft.snapshots.progress.receivers(replica).map((to) => ({ shard: replica.shard, to })),
     ),
     needed: neededShards(replicas, map),
@@ -135,13 +133,8 @@ const reportField = new Field<NodeReport>(
   (writer, report) => {
     const { copies, needed, outlines } = report;
     head.write(writer, report);
-    // Older releases refuse a report with these lists, even if they are empty.
-    if (copies.length + needed.length > 0 || outlines !== undefined) {
-      copyList.write(writer, copies);
-    }
-    if (needed.length > 0 || outlines !== undefined) {
-      shardIds.write(writer, needed);
-    }
+    copyList.write(writer, copies);
+    shardIds.write(writer, needed);
     if (outlines !== undefined) {
       outlineList.write(writer, outlines);
     }

@@ -96,7 +96,7 @@ export function obstacleToEnd(
     return changingVoters;
   }
   const empty = to.filter((id) => !group.following.includes(id));
-  const failing = empty.find((id) => reports.isCopying(shard.id, id) === false);
+  const failing = empty.find((id) => !reports.isCopying(shard.id, id));
   const away = unconnected(around, to);
   if (away !== null || (empty.length > 0 && failing === undefined)) {
     return away;
@@ -172,7 +172,7 @@ function weakMember(
   if (voters.includes(weak) || silentMs(weak) > 0) {
     return lasting(`${weak} is down: start it, or remove it from the cluster first`);
   }
-  return reports.isCopying(shard.id, weak) === true
+  return reports.isCopying(shard.id, weak)
     ? brief(`${weak} receives a copy of the shard first`)
     : brief(`the replica on ${weak} does not work: wait for its repair, or drain ${weak}`);
 }

@@ -31,11 +31,7 @@ export class Census {
     if (map.nodes.find((node) => node.id === id)?.instanceId !== answer.hello.instanceId) {
       return "empty";
     }
-    // Older releases do not list their replicas, so only the map says what they have.
-    const isComplete =
-      answer.completeShards?.includes(shard) ??
-      map.shards.some((each) => each.id === shard && each.voters.includes(id));
-    return isComplete ? "complete" : "empty";
+    return answer.completeShards?.includes(shard) === true ? "complete" : "empty";
   }
 
   /** Returns whether a node waits as an old copy. It has data, but no complete replica. */

@@ -88,7 +88,7 @@ export function mapIn({ map }: HelloResponse): ClusterMap | null {
   return decoded?.type === "ok" ? decoded.map : null;
 }
 
-/** Returns the directories that some answers describe. Releases up to 0.5.0 describe none. */
+/** Returns the directories that some answers describe. */
 export function copiesIn(answers: readonly HelloResponse[]): readonly ReportedCopy[] {
   // A node that has two addresses answers twice.
   const byNode = new Map(answers.map((answer) => [answer.hello.nodeId, answer]));

@@ -4,7 +4,7 @@ import type { StartHistory } from "../../../../storage/directory/watermarks.ts";
 
 /*
  * The stamp of a directory's latest decision is the high part of its `rewinds`. So a decision voids
- * all watermarks from before it, and a node of release 0.5.0 keeps and sends it, too.
+ * all watermarks from before it.
  */
 const rewindsPerStamp = 2 ** 16;
 

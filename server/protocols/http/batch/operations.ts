@@ -100,16 +100,15 @@ export const operationSchema = Type.Unsafe<
 /** An operation as it is written in JSON. */
 export type JsonOperation = Static<typeof operationSchema>;
 
-/** The facts that decide the meaning of a put, besides its own members. */
-export interface OperationFacts {
-  /** See `Keyspace.hasJobStarts`. */
-  readonly hasStarts: boolean;
-  /** Returns whether the operation runs only if a key is as its client has read it. */
-  readonly isCompared?: (key: Uint8Array) => boolean;
-}
+/** Returns whether an operation runs only if a key is as its client has read it. */
+type IsCompared = (key: Uint8Array) => boolean;
 
 /** Converts one operation from JSON. `where` names it in errors, such as `success 0`. */
-export function operationOf(json: JsonOperation, where: string, facts: OperationFacts): Operation {
+export function operationOf(
+  json: JsonOperation,
+  where: string,
+  isCompared?: IsCompared,
+): Operation {
   const key = jsonKeyOf(json, where);
   switch (json.op) {
     case "get":
@@ -125,7 +124,7 @@ export function operationOf(json: JsonOperation, where: string, facts: Operation
     case "put": {
       const ttl = ttlOf(json.ttl, where);
       const condition = conditionFor(ttl, conditionOf(json, where));
-      const isWriteBack = condition?.type === "revision_in" || facts.isCompared?.(key) === true;
+      const isWriteBack = condition?.type === "revision_in" || isCompared?.(key) === true;
       const members = { ...startMembersOf(json), job_state: json.job_state ?? null };
       return {
         type: "put",
@@ -133,7 +132,7 @@ export function operationOf(json: JsonOperation, where: string, facts: Operation
         value: jsonValueOf(json, where),
         contentType: contentTypeOf(json, where),
         ttlMs: ttl,
-        ...jobOfPut(members, { ttl, isWriteBack, hasStarts: facts.hasStarts }),
+        ...jobOfPut(members, { ttl, isWriteBack }),
         condition,
         fence: null,
         wantPrevious: json.previous ?? false,

@@ -9,12 +9,7 @@ import type { Operation } from "../../../data/keyspace/operations.ts";
 import { jsonBatchResult, jsonTransaction, valueBytesOf } from "./results.ts";
 import { fenceOf, idempotencyOfWhole } from "../forms/conditions.ts";
 import { batchDocs, txnDocs } from "./docs.ts";
-import {
-  type JsonOperation,
-  type OperationFacts,
-  operationOf,
-  operationSchema,
-} from "./operations.ts";
+import { type JsonOperation, operationOf, operationSchema } from "./operations.ts";
 import { bytesParameter, queryForm, switchParameter } from "../forms/query.ts";
 import { sessionHeader } from "../forms/session-token.ts";
 import { isReplay, sendJson } from "../kit/responses.ts";
@@ -38,9 +33,7 @@ export const batchRoutes: Routes = (app, kit) => {
       const query = form.parseUrl(request);
       refuseConditions(request);
       const batch = {
-        operations: operationsOf(request.body.operations, "operation", {
-          hasStarts: kit.keyspace.hasJobStarts,
-        }),
+        operations: operationsOf(request.body.operations, "operation"),
         consistency: consistencyOf(query, request.headers),
         fence: fenceOf(request.headers),
         idempotency: idempotencyOfWhole(request),
@@ -63,12 +56,11 @@ export const batchRoutes: Routes = (app, kit) => {
       refuseConditions(request);
       const { compare = [], success = [], failure = [] } = request.body;
       const compares = compare.map((each, at) => compareOf(each, `compare ${at}`));
-      const hasStarts = kit.keyspace.hasJobStarts;
       const transaction = {
         type: "transaction",
         compares,
-        success: operationsOf(success, "success", { hasStarts, isCompared: comparedIn(compares) }),
-        failure: operationsOf(failure, "failure", { hasStarts }),
+        success: operationsOf(success, "success", comparedIn(compares)),
+        failure: operationsOf(failure, "failure"),
         fence: fenceOf(request.headers),
       } as const;
       const call = callOf(request, query.timeout);
@@ -119,7 +111,7 @@ function bodySchemas(max: number) {
   return { batchBody, txnBody };
 }
 
-/** The form of `Flotilla-Deletion`. Older nodes ignore a header, but refuse a parameter. */
+/** The form of `Flotilla-Deletion`. */
 const deletionForm = queryForm({
   prefix: bytesParameter("The prefix of all keys.", Infinity),
   more: switchParameter("Further batches follow."),
@@ -137,9 +129,9 @@ function deletionOf({ headers }: FastifyRequest): DeletionPart | undefined {
 function operationsOf(
   json: readonly JsonOperation[],
   list: string,
-  facts: OperationFacts,
+  isCompared?: (key: Uint8Array) => boolean,
 ): readonly Operation[] {
-  return json.map((each, at) => operationOf(each, `${list} ${at}`, facts));
+  return json.map((each, at) => operationOf(each, `${list} ${at}`, isCompared));
 }
 
 /** Returns a function that tells whether comparisons require a key to be as it was read. */

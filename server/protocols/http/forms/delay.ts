@@ -46,8 +46,6 @@ export interface PutFacts {
   readonly ttl: TtlChange;
   /** Whether the put requires the key to be as its client has read it. */
   readonly isWriteBack: boolean;
-  /** See `Keyspace.hasJobStarts`. */
-  readonly hasStarts: boolean;
 }
 
 /** Parses the delay of a put. Returns undefined if the text is malformed. */
@@ -90,7 +88,7 @@ export function startAt(atMs: number): JobStart {
 /** Returns the part of a put that concerns its job. Throws if no worker could get the key. */
 export function jobOfPut(
   { delay, at, job_state: copied }: JobMembers,
-  { ttl, isWriteBack, hasStarts }: PutFacts,
+  { ttl, isWriteBack }: PutFacts,
 ): Pick<PutCommand, "job" | "keepsDelay" | "expiresAtMs"> {
   if (Number(delay !== null) + Number(at !== null) + Number(copied !== null) > 1) {
     throw new ServiceError("bad_request", "delay, at and job_state do not go with each other");
@@ -99,12 +97,11 @@ export function jobOfPut(
     return copiedJobOf(copied);
   }
   if (delay === "keep") {
-    requireStarts(hasStarts, "a delay of keep");
     return keptDelay(ttl);
   }
   const start = at === null ? delay !== null && { delayMs: delay } : startAt(at);
   if (start === false) {
-    return isWriteBack && hasStarts ? keptDelay(ttl) : {};
+    return isWriteBack ? keptDelay(ttl) : {};
   }
   const ttlMs = typeof ttl === "object" && ttl !== null && "initialMs" in ttl ? ttl.initialMs : ttl;
   if (typeof ttlMs === "number" && start.delayMs > 0 && ttlMs <= start.delayMs) {
@@ -112,7 +109,7 @@ export function jobOfPut(
     throw new ServiceError("bad_request", detail);
   }
   // Even without a delay, the state tells the shard that the job's holder asks for another run.
-  return start.delayMs > 0 || hasStarts ? { job: withStart(newJob, start) } : {};
+  return { job: withStart(newJob, start) };
 }
 
 /** Returns the part of a put that keeps a delay. Only the shard knows when that ends. */
@@ -120,16 +117,6 @@ function keptDelay(ttl: TtlChange): Pick<PutCommand, "keepsDelay" | "expiresAtMs
   return typeof ttl === "number"
     ? { keepsDelay: true, expiresAtMs: Date.now() + ttl }
     : { keepsDelay: true };
-}
-
-/**
- * Throws unless the cluster has the feature `job_starts`. The error is that of earlier releases,
- * and not `upgrade_pending`, because clients can do without the feature, and must not wait for it.
- */
-export function requireStarts(hasStarts: boolean, what: string): void {
-  if (!hasStarts) {
-    throw new ServiceError("bad_request", `${what} needs feature level 7: complete the upgrade`);
-  }
 }
 
 /** Returns the part of a put that copies the state of a job. Its delay may outlast its key. */

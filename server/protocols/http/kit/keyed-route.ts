@@ -29,7 +29,7 @@ export function keyedChangeOf(kit: RouteKit, request: FastifyRequest): KeyedChan
     return undefined;
   }
   const key = keyOfUser(request.exchange.principal.user, given.key);
-  return kit.service.keyedChange(Buffer.from(path), { ...given, key }) ?? undefined;
+  return kit.service.keyedChange(Buffer.from(path), { ...given, key });
 }
 
 /**

@@ -191,7 +191,7 @@ function endOfPage(
   next: Uint8Array | null,
   listing: Listing | null,
 ) {
-  const tag = moment && kit.keyspace.writtenTag;
+  const tag = moment && (kit.keyspace.clusterTag ?? "");
   const cursor = next && directed(writeCursor(next, moment, tag), reverse);
   const lost = listing?.lostKeys ?? [];
   const rest = {

@@ -22,7 +22,7 @@ export async function putStream(
   const { request, form } = write;
   const { large } = kit.keyspace;
   const call = callOf(request, form.timeout);
-  const command = putOf(kit, write);
+  const command = putOf(write);
   const idempotency = idempotencyFor(request);
   const { parts, sha256 } = body.open();
   let pieces: AsyncIterable<Uint8Array> = parts;

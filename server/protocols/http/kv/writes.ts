@@ -153,11 +153,11 @@ export type WriteOf<Name extends keyof WriteForms> = WriteRequest<
 
 /** Answers PUT: stores the body as the value of the key. */
 export async function put(kit: RouteKit, write: WriteOf<"put">): Promise<void> {
-  sendPut(write, await execute(kit, write, putOf(kit, write)), null);
+  sendPut(write, await execute(kit, write, putOf(write)), null);
 }
 
 /** Returns the command of a PUT. Its value is empty if the body is a stream. */
-export function putOf(kit: RouteKit, { request, key, form }: WriteOf<"put">): PutCommand {
+export function putOf({ request, key, form }: WriteOf<"put">): PutCommand {
   const ttl = form.ttl ?? null;
   const condition = conditionFor(form.ttl, conditionOf(request.headers));
   const isWriteBack = condition?.type === "revision_in";
@@ -170,7 +170,7 @@ export function putOf(kit: RouteKit, { request, key, form }: WriteOf<"put">): Pu
     condition,
     fence: fenceOf(request.headers),
     wantPrevious: form.previous,
-    ...jobOfPut(form, { ttl, isWriteBack, hasStarts: kit.keyspace.hasJobStarts }),
+    ...jobOfPut(form, { ttl, isWriteBack }),
   };
 }
 

@@ -100,7 +100,7 @@ async function onAcquire(
     stays: query.stay,
   };
   const call = callOf(request, query.timeout);
-  const keyed = await kit.keyspace.keyed(idempotencyOfWhole(request), call);
+  const keyed = kit.keyspace.keyed(idempotencyOfWhole(request), call);
   const idempotency = keyed?.part("acquire").attempts ?? null;
   const held = await kit.keyspace.acquireLock({ ...wanted, idempotency }, call);
   const document = { owner, token: String(held.token), ttl_ms: held.ttlMs };
@@ -137,7 +137,7 @@ async function firstToken(
   { lock, owner }: { readonly lock: Uint8Array; readonly owner: string },
   call: Call,
 ): Promise<Revision> {
-  const keyed = await keyspace.keyed(idempotencyOfWhole(request), call);
+  const keyed = keyspace.keyed(idempotencyOfWhole(request), call);
   const token = await keyspace.tokenOfHolder(lock, owner, call);
   return (await keyed?.answerOnce(lock, () => Promise.resolve(token)))?.answer ?? token;
 }
@@ -157,7 +157,7 @@ async function onRelease(
   }
   const token = query.token === null ? null : revisionOf(query.token, "token");
   const call = callOf(request, query.timeout);
-  const keyed = await kit.keyspace.keyed(idempotencyOfWhole(request), call);
+  const keyed = kit.keyspace.keyed(idempotencyOfWhole(request), call);
   const command = { type: "lock_release", lock, owner, token } as const;
   const { replayed } = (await kit.keyspace.execute(command, call, keyed?.part("release").attempts))
     .value;

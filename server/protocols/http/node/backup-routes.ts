@@ -31,9 +31,7 @@ const docs: RouteDocs = {
       content: { [contentType]: Type.String({ format: "binary" }) },
     },
     409: problem("`backup_running`: this node is taking another backup."),
-    503: problem(
-      "`no_leader`, `backup_failed`, `upgrade_pending`, `restoring`, `starting`. See Retry-After.",
-    ),
+    503: problem("`no_leader`, `backup_failed`, `restoring`, `starting`. See Retry-After."),
     507: problem("`disk_full`: a leader has used up the reserve of its disk."),
   },
 };

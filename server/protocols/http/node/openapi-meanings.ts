@@ -114,8 +114,7 @@ export const meanings: Readonly<Record<string, string>> = {
   checks: "The checks of the node's health.",
   command: "The command that follows the advice.",
   disk: "The disk with the node's data.",
-  failed:
-    "The operations that ended with a status of 5xx. A node of 0.7.0 or earlier counts them among `reads` and `writes` instead.",
+  failed: "The operations that ended with a status of 5xx.",
   findings: "The things that are wrong with the cluster, or worth knowing.",
   free_bytes: "Free space on the disk.",
   is_low: "Whether the disk is nearly full.",

@@ -43,15 +43,7 @@ export const enqueueRoutes: Routes = (app, kit) => {
       if (!(name instanceof Uint8Array) || name.length === 0) {
         throw new ServiceError("bad_request", "name_only needs a name for the job as its body");
       }
-      // The clients' `enqueue` accepts a key in release 0.4.0, so it must work during an upgrade.
-      const first = await kit.queues
-        .keyOfNewJob(prefix, name, call, idempotency)
-        .catch((error: unknown) => {
-          if (error instanceof ServiceError && error.code === "upgrade_pending") {
-            return Buffer.concat([prefix, name]);
-          }
-          throw error;
-        });
+      const first = await kit.queues.keyOfNewJob(prefix, name, call, idempotency);
       return sendJson(reply, request.exchange, 200, jsonKey(first));
     }
     const key = await kit.queues.keyOfNewJob(prefix, nextName(), call, idempotency);

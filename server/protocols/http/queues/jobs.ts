@@ -10,7 +10,7 @@ import { listJobs } from "../../../data/queues/job-list.ts";
 import { checkQueue } from "../../../data/queues/policy.ts";
 import { idempotencyOf } from "../forms/conditions.ts";
 import { cursorParameter, readCursor, writeCursor } from "../forms/cursor.ts";
-import { requireStarts, startAt, startMembersOf } from "../forms/delay.ts";
+import { startAt, startMembersOf } from "../forms/delay.ts";
 import { durationPattern } from "../forms/duration.ts";
 import { revisionOf } from "../forms/json-input.ts";
 import { jsonKey, keySchema } from "../forms/json-values.ts";
@@ -152,7 +152,7 @@ async function onFail(
       key,
       token: revisionOf(query.token, "token"),
       error,
-      ...planOf(kit, request.body),
+      ...planOf(request.body),
     },
     callOf(request, query.timeout),
     // Releases without `final`, `delay` and `at` compare only the reason.
@@ -173,14 +173,11 @@ function failureOptionsText({ final = false, delay, at }: Fail["Body"]): string 
 }
 
 /** Returns what a worker asks to follow its failure. */
-function planOf({ keyspace }: RouteKit, body: Fail["Body"]): Partial<JobFailure> {
+function planOf(body: Fail["Body"]): Partial<JobFailure> {
   const { delay, at } = startMembersOf(body);
   const count = Number(body.final === true) + Number(delay !== null) + Number(at !== null);
   if (count > 1) {
     throw new ServiceError("bad_request", "final, delay and at do not go with each other");
-  }
-  if (count > 0) {
-    requireStarts(keyspace.hasJobStarts, "a failure with final, delay or at");
   }
   const start = typeof delay === "number" ? { delayMs: delay } : at === null ? null : startAt(at);
   return { isFinal: body.final === true, start };

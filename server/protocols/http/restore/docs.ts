@@ -86,7 +86,7 @@ export function restoreForms(config: Config) {
   const load = {
     ...commonParameters(config),
     run: nameParameter(
-      "A random name, which all requests of one attempt share. From feature level 8 on, a standby that is opened by a run with the prefix `promote-drill.` is a drill, and stores nothing in its backup target.",
+      "A random name, which all requests of one attempt share. A standby that is opened by a run with the prefix `promote-drill.` is a drill, and stores nothing in its backup target.",
     ),
   };
   const finish = {
@@ -193,7 +193,7 @@ export function namespaceDocs(forms: ReturnType<typeof restoreForms>): RouteDocs
         "The step is done.",
         Type.Object({
           shard: Type.Optional(Type.Integer("The shard of the namespace.")),
-          attempt: Type.Optional(Type.Integer("The number of the load. Needs feature level 6.")),
+          attempt: Type.Optional(Type.Integer("The number of the load.")),
         }),
       ),
     },

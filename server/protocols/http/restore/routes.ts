@@ -1,4 +1,3 @@
-import { hasFeature } from "../../../../cluster/feature-level.ts";
 import type { FastifyInstance, FastifyRequest } from "fastify";
 import { promotionDigest } from "../../../../storage/backup/archive/chains.ts";
 import { type BackupRecord, decodeBlock } from "../../../../storage/backup/records/records.ts";
@@ -120,8 +119,7 @@ export const restoreRoutes: Routes = (app, kit) => {
     const load = { step, run, shard, attempt, records: recordsOf(request) };
     const found = await restores.loadNamespace(load, await contextOf(request, timeout));
     const map = step === "check" && run === null ? kit.service.map : null;
-    const mayRestart = map !== null && hasFeature(map.featureLevel, "restarted_loads");
-    return { ...(found !== null && { shard: found }), ...(mayRestart && { attempt: map.epoch }) };
+    return { ...(found !== null && { shard: found }), ...(map !== null && { attempt: map.epoch }) };
   });
 };
 
@@ -152,16 +150,15 @@ const standbyRoutes: Routes = (app, kit) => {
   app.post("/v1/restores/standby", admin(docs.step), async (request) => {
     const query = forms.standby.parseUrl(request);
     const { target, chain, applied, applying, revision, stamp } = query;
-    // Only feature level 5 has steps, and can store a revision.
     const numbers = {
       applied,
       applying,
-      ...(query.previous_run !== null && revision > 0 && { revision }),
+      ...(revision > 0 && { revision }),
       ...(stamp !== null && { stamp }),
     };
     const step = {
       run: given(query.run, "run"),
-      previousRun: query.previous_run,
+      previousRun: given(query.previous_run, "previous_run"),
       place: target === null ? null : { target, chain: given(chain, "chain"), ...numbers },
       hasDiverged: query.has_diverged,
       outline: recordsOf(request),

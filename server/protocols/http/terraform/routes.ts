@@ -150,7 +150,7 @@ function addVersionRoutes(app: FastifyInstance, kit: RouteKit): void {
     }
     const call = callOf(request, timeout);
     const keys = keysOfPath(path, versionsRoute);
-    const keyed = await keyedOf(kit, request, call);
+    const keyed = keyedOf(kit, request, call);
     const restore = () => restoreVersion({ kit, request, call, keys, id, keyed }, version);
     const kept = await keyed?.answerOnce(keys.lock, restore);
     const body = { version: String(kept?.answer ?? (await restore())) };
@@ -178,8 +178,8 @@ async function restoreVersion(change: Change, version: number): Promise<number> 
   return new TerraformWriter(parts, keys, call, permit).restore(version, label);
 }
 
-async function keyedOf({ keyspace }: RouteKit, request: FastifyRequest, call: Call) {
-  const keyed = await keyspace.keyed(idempotencyOf(request, new Uint8Array(0)), call);
+function keyedOf({ keyspace }: RouteKit, request: FastifyRequest, call: Call) {
+  const keyed = keyspace.keyed(idempotencyOf(request, new Uint8Array(0)), call);
   return keyed?.part(request.method) ?? null;
 }
 
@@ -212,7 +212,7 @@ function changing(kit: RouteKit, form: ChangeForm, run: (change: Change) => Prom
     const keys = keysOfPath(path);
     let isReplayed: boolean;
     try {
-      const keyed = await keyedOf(kit, request, call);
+      const keyed = keyedOf(kit, request, call);
       isReplayed = await run({ kit, request, call, keys, id, keyed });
     } catch (error) {
       if (!(error instanceof LockedByOther)) {

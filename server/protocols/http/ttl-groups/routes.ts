@@ -73,7 +73,7 @@ async function onKeep(
     throw new ServiceError("bad_request", "a TTL group needs ?ttl=, a duration such as 30s");
   }
   const call = callOf(request, query.timeout);
-  const keyed = await kit.keyspace.keyed(idempotencyOfWhole(request), call);
+  const keyed = kit.keyspace.keyed(idempotencyOfWhole(request), call);
   const once = keyed?.part("keep").attempts;
   const { result, replayed } = (await keep(kit, { group, ttlMs }, call, once)).value;
   const { created } = result;
@@ -114,7 +114,7 @@ async function onEnd(
   refuseUnreadBody(request);
   refuseUnreadConditions(request);
   const call = callOf(request, query.timeout);
-  const keyed = await kit.keyspace.keyed(idempotencyOfWhole(request), call);
+  const keyed = kit.keyspace.keyed(idempotencyOfWhole(request), call);
   const once = keyed?.part("end").attempts;
   const { value } = await kit.keyspace.execute({ type: "group_end", group }, call, once);
   const { deleted } = value.result;

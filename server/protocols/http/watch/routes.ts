@@ -75,8 +75,8 @@ class WatchIds {
 
   of(positions: WatchPositions): string {
     this.#lineage ??= this.#keyspace.lineage;
-    const { writtenTag, ids } = this.#keyspace;
-    return encodePositions(positions, this.#lineage, writtenTag, ids.issuer);
+    const { clusterTag, ids } = this.#keyspace;
+    return encodePositions(positions, this.#lineage, clusterTag ?? "", ids.issuer);
   }
 
   isForeign(id: string): boolean {

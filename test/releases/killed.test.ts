@@ -1,0 +1,122 @@
+import assert from "node:assert/strict";
+import { existsSync } from "node:fs";
+import { join } from "node:path";
+import { test, type TestContext } from "node:test";
+import { unpackRelease } from "../e2e/previous-release.ts";
+import { freePorts } from "../support/cluster.ts";
+import { flotillaWith } from "../support/command.ts";
+import { until } from "../support/eventually.ts";
+import { notInGate } from "../support/limits.ts";
+import { temporaryDirectory } from "../support/temporary.ts";
+import { root } from "../tiers.ts";
+import { readArchive, readFiles, releasesWith, writeFiles } from "./archive.ts";
+import { Checkout, killDuringStart, type RunningNode } from "./checkout.ts";
+import { send } from "./directory.ts";
+import { doubtfulKeys, type RecordedCluster, Trio } from "./killed.ts";
+import { checkProbes } from "./probes.ts";
+
+const checkout = new Checkout(root);
+/** The probes of data that a recovery keeps. It ends locks and claims. */
+const survives = /^GET \/v1\/(kv\?prefix=[knp]\/|kv\/p\/large|users|roles|terraform)/;
+
+async function unpacked(context: TestContext, release: string) {
+  const folder = await temporaryDirectory(context);
+  const recorded = readArchive<RecordedCluster>(`${release}.killed`);
+  await writeFiles(recorded.files, folder);
+  return { recorded, folder };
+}
+
+/** Checks that each node has the same keys, and that the last one gives the recorded answers. */
+async function checkWhole(urls: readonly string[], { probes, administrator }: RecordedCluster) {
+  for (const key of doubtfulKeys) {
+    const reads = urls.map((url) => send(url, [`GET /v1/kv/${key}`, null, administrator]));
+    const statuses = (await Promise.all(reads)).map(({ status }) => status);
+    assert.match(statuses.join(), /^(200|404)(,\1)*$/, key);
+  }
+  await checkProbes(urls.at(-1) ?? "", probes);
+}
+
+for (const release of releasesWith("killed")) {
+  test(
+    `three killed nodes of ${release} with unequal logs have all acknowledged data`,
+    release === "200dab47" ? {} : notInGate,
+    async (context) => {
+      const { recorded, folder } = await unpacked(context, release);
+      await using trio = await Trio.onRecordedPorts(folder);
+      await checkWhole(await trio.serve(checkout), recorded);
+    },
+  );
+
+  test(
+    `three killed nodes of ${release} have it, too, if their first start is killed`,
+    release === "71e48ee9" ? {} : notInGate,
+    async (context) => {
+      const { recorded, folder } = await unpacked(context, release);
+      await using trio = await Trio.onRecordedPorts(folder);
+      await killDuringStart(folder, () => trio.start(checkout));
+      await checkWhole(await trio.serve(checkout), recorded);
+    },
+  );
+
+  test(
+    `the only survivor of ${release} serves after a recovery`,
+    release === "35b31dbc" ? {} : notInGate,
+    async (context) => {
+      const { recorded, folder } = await unpacked(context, release);
+      await using trio = await Trio.onRecordedPorts(folder);
+      const [node] = trio.start(checkout, [0]);
+      const token = recorded.administrator["authorization"]?.replace("Bearer ", "");
+      const variables = { FLOTILLA_ENDPOINTS: node.url, ...(token && { FLOTILLA_TOKEN: token }) };
+      const flotilla = flotillaWith(folder, variables);
+      await until("n1 misses the others", async () =>
+        (await (await fetch(`${node.url}/readyz`)).text()).includes("no majority"),
+      );
+      if (!["0.7.0", "0.8.0"].includes(release)) {
+        await checkNotServing(node, recorded);
+      }
+      const plan = await flotilla("recover", "plan", "--output=json");
+      const applied = await flotilla("recover", "apply", JSON.parse(plan.stdout).id);
+      assert.equal(applied.code, 0, applied.stdout + applied.stderr);
+      await node.ready();
+      await checkProbes(
+        node.url,
+        recorded.probes.filter(({ request }) => survives.test(request[0])),
+      );
+    },
+  );
+}
+
+/** Checks a node that cannot raise its level. */
+async function checkNotServing({ url, log }: RunningNode, { administrator }: RecordedCluster) {
+  const readiness = await fetch(`${url}/readyz`);
+  assert.equal(readiness.status, 503);
+  assert.match(await readiness.text(), /the feature level must first rise to 8/);
+  assert.match(log, /raising the feature level to 8 before this node serves/);
+  for (const line of ["GET /v1/kv/k/0?consistency=stale&", "GET /v1/kv?", "DELETE /v1/kv/k/0?"]) {
+    const answer = await send(url, [`${line}timeout=50ms`, null, administrator]);
+    assert.partialDeepStrictEqual(answer, { status: 503, body: { code: "starting" } }, line);
+  }
+}
+
+test("a node beside running nodes of 0.6.0 changes no file, and serves after they have stopped", async (context) => {
+  const release = await temporaryDirectory(context);
+  if ((await unpackRelease({ commit: "b9f8ac64" }, release)) === null) {
+    return context.skip("this copy lacks the commit of 0.6.0");
+  }
+  const { recorded, folder } = await unpacked(context, "0.6.0");
+  await using trio = await Trio.onRecordedPorts(folder);
+  const older = trio.start(new Checkout(release), [1, 2]);
+  await Promise.all(older.map((node) => node.ready()));
+  const before = await readFiles(join(folder, "n1"));
+  const peer = `--join=127.0.0.1:${Number(new URL(older[0].url).port) + 1}`;
+  await using newcomer = checkout.start(join(folder, "new"), await freePorts(3), [peer]);
+  for (const node of [...trio.start(checkout, [0]), newcomer]) {
+    await node.says(/level 7.*stop all nodes.*or first upgrade node by node to 0\.8\.0/);
+    assert.deepEqual(await node.ended, [1, null]);
+  }
+  assert.deepEqual(await readFiles(join(folder, "n1")), before);
+  assert.ok(!existsSync(join(folder, "new")));
+  await trio.kill();
+  await checkWhole(await trio.serve(checkout), recorded);
+  assert.match(trio.nodes[0].log, /the feature level has risen from 7 to 8/);
+});
