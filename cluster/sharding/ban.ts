@@ -1,4 +1,4 @@
-import { featureLevels } from "../feature-level.ts";
+import { ruleChanges } from "../feature-level.ts";
 import { metaShard, type NodeId, recoveryJump, type ShardId } from "../types.ts";
 import type { ClusterMap, MapResult, NodeRecord, ShardRecord } from "./cluster-map.ts";
 import { machineOf } from "./machines.ts";
@@ -50,7 +50,7 @@ export function banLost(map: ClusterMap, { alive, shards }: Ban): MapResult {
     ...map,
     // If the meta shard is revived, the lost nodes may know maps that the survivors do not.
     epoch: map.epoch + (survivors.has(metaShard) ? recoveryJump : 1),
-    featureLevel: Math.max(map.featureLevel, featureLevels.recovery),
+    featureLevel: Math.max(map.featureLevel, ruleChanges.recovery),
     nodes,
     shards: map.shards.map((shard) => placed(shard, staying, survivors.get(shard.id))),
   };

@@ -1,5 +1,5 @@
 import { unreachable } from "../assert.ts";
-import { hasFeature } from "../feature-level.ts";
+import { predates } from "../feature-level.ts";
 import { ShardId } from "../types.ts";
 import type {
   ArchiverRecord,
@@ -66,7 +66,7 @@ export function foundingMap(options: FoundingSettings): MapResult {
 function metaVoterCount(map: ClusterMap): number {
   const count = Math.min(map.nodes.length, metaVotersWanted(map));
   const isEven = count > 2 && count % 2 === 0;
-  return isEven && hasFeature(map.featureLevel, "jobs") ? count - 1 : count;
+  return isEven && !predates(map.featureLevel, "jobs") ? count - 1 : count;
 }
 
 /** Returns the changed map at the next epoch, or the reason why the change is refused. */
@@ -107,7 +107,7 @@ export function changeLiveMap(map: ClusterMap, change: MapChange): MapResult {
     return refused("only an arc move may give keys to another shard");
   }
   const isNew = change.type === "addShards" || change.type === "moveArcs";
-  return isNew && !hasFeature(map.featureLevel, "shard_jobs")
+  return isNew && predates(map.featureLevel, "shard_jobs")
     ? refused(`the feature level of the cluster is ${map.featureLevel}`)
     : changeMap(map, change);
 }

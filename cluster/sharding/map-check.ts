@@ -1,4 +1,4 @@
-import { featureLevels, hasFeature } from "../feature-level.ts";
+import { ruleChanges, predates } from "../feature-level.ts";
 import { isNodeId, metaShard } from "../types.ts";
 import type { ClusterMap, NodeRecord, ShardRecord } from "./cluster-map.ts";
 import { isMachineName } from "./machines.ts";
@@ -62,8 +62,8 @@ function wrongArchivers({ archivers, featureLevel }: ClusterMap): string | null 
   if (archivers === undefined) {
     return null;
   }
-  if (!hasFeature(featureLevel, "archivers")) {
-    return `archivers need feature level ${featureLevels.archivers}, not ${featureLevel}`;
+  if (predates(featureLevel, "archivers")) {
+    return `archivers need feature level ${ruleChanges.archivers}, not ${featureLevel}`;
   }
   const isValid = archivers.every(({ keepMs, intervalMs, feedBytes }) =>
     [keepMs, intervalMs, feedBytes].every((it) => isCount(it, Number.MAX_SAFE_INTEGER)),
@@ -76,8 +76,8 @@ function wrongArchivers({ archivers, featureLevel }: ClusterMap): string | null 
 
 function wrongMachines({ nodes, featureLevel }: ClusterMap): string | null {
   return firstOf(nodes, ({ id, machine }) => {
-    if (machine !== undefined && !hasFeature(featureLevel, "machines")) {
-      return `the machine of ${id} needs feature level ${featureLevels.machines}, not ${featureLevel}`;
+    if (machine !== undefined && predates(featureLevel, "machines")) {
+      return `the machine of ${id} needs feature level ${ruleChanges.machines}, not ${featureLevel}`;
     }
     return machine === undefined || isMachineName(machine)
       ? null
@@ -90,8 +90,8 @@ function wrongLeaderZones({ leaderZones: zones, featureLevel }: ClusterMap): str
   if (zones === undefined) {
     return null;
   }
-  if (!hasFeature(featureLevel, "leader_zones")) {
-    return `leader zones need feature level ${featureLevels.leader_zones}, not ${featureLevel}`;
+  if (predates(featureLevel, "leader_zones")) {
+    return `leader zones need feature level ${ruleChanges.leader_zones}, not ${featureLevel}`;
   }
   if (!isCount(zones.length, mapLimits.leaderZones)) {
     return `a map has 1 to ${mapLimits.leaderZones} leader zones, not ${zones.length}`;
@@ -132,7 +132,7 @@ function wrongNodes(nodes: readonly NodeRecord[]): string | null {
 
 /** Nodes record their addresses one by one. So two that exchange them share one for a moment. */
 function wrongAddresses({ nodes, featureLevel }: ClusterMap): string | null {
-  return hasFeature(featureLevel, "reused_addresses") ? null : repeatedAddress(nodes);
+  return predates(featureLevel, "reused_addresses") ? repeatedAddress(nodes) : null;
 }
 
 /** Returns a sentence that names a peer address which two nodes have, or null. */
@@ -214,8 +214,8 @@ function wrongShard(shard: ShardRecord, nodes: ReadonlySet<string>): string | nu
 
 function wrongNamespaces({ shards, lastNamespaceId, featureLevel }: ClusterMap): string | null {
   const own = shards.filter(({ id, namespace }) => isNamespace(id) || namespace !== undefined);
-  if (lastNamespaceId !== undefined && !hasFeature(featureLevel, "namespaces")) {
-    return `namespaces need feature level ${featureLevels.namespaces}, not ${featureLevel}`;
+  if (lastNamespaceId !== undefined && predates(featureLevel, "namespaces")) {
+    return `namespaces need feature level ${ruleChanges.namespaces}, not ${featureLevel}`;
   }
   if (lastNamespaceId !== undefined && !isNamespace(lastNamespaceId)) {
     return `${lastNamespaceId} is not the id of a namespace`;
@@ -252,8 +252,8 @@ function wrongNamespace(shard: ShardRecord, lastId: number): string | null {
 
 function wrongReaders({ nodes, shards, featureLevel }: ClusterMap): string | null {
   return firstOf(nodes.filter(isReader), ({ id }) => {
-    if (!hasFeature(featureLevel, "readers")) {
-      return `${id} is a reader, which needs feature level ${featureLevels.readers}, not ${featureLevel}`;
+    if (predates(featureLevel, "readers")) {
+      return `${id} is a reader, which needs feature level ${ruleChanges.readers}, not ${featureLevel}`;
     }
     const shard = shards.find(({ voters }) => voters.includes(id));
     return shard === undefined ? null : `${id} is a reader and cannot vote in shard ${shard.id}`;

@@ -1,5 +1,5 @@
 import { unreachable } from "../../cluster/assert.ts";
-import type { Feature } from "../../cluster/feature-level.ts";
+import type { RuleChange } from "../../cluster/feature-level.ts";
 import type { NodeId } from "../../cluster/types.ts";
 import * as field from "../codec/fields.ts";
 import { nodeIdField } from "./reconfiguration-codec.ts";
@@ -152,7 +152,7 @@ export function withReservations(
 }
 
 /** Returns the feature that a change needs. */
-export function featureOfBackupChange(change: BackupChange): Feature {
+export function featureOfBackupChange(change: BackupChange): RuleChange {
   if (isOfPromotions(change)) {
     return "promotion_records";
   }

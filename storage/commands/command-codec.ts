@@ -1,4 +1,4 @@
-import { type FeatureLevel, firstFeatureLevel, hasFeature } from "../../cluster/feature-level.ts";
+import { type FeatureLevel, firstFeatureLevel, predates } from "../../cluster/feature-level.ts";
 import { encodeWithSingleCopy } from "../codec/single-copy.ts";
 import {
   CodecError,
@@ -43,7 +43,7 @@ export function decodeCommandEnvelope(bytes: Uint8Array): CommandEnvelope {
 
 function writeEnvelope(writer: ByteWriter, envelope: CommandEnvelope): void {
   const { level, request, idempotency } = envelope;
-  const namesLevel = hasFeature(level, "command_levels");
+  const namesLevel = !predates(level, "command_levels");
   writer.u8(version);
   writer.u8(
     (request === null ? 0 : hasRequest) |
@@ -59,7 +59,7 @@ function writeEnvelope(writer: ByteWriter, envelope: CommandEnvelope): void {
   if (idempotency !== null) {
     writer.string(idempotency.key);
     writer.string(idempotency.fingerprint);
-    if (hasFeature(level, "kept_answers")) {
+    if (!predates(level, "kept_answers")) {
       writer.string(idempotency.client);
     }
   }
@@ -97,6 +97,6 @@ function readIdempotency(reader: ByteReader, level: FeatureLevel): IdempotencyKe
   return {
     key: reader.string(),
     fingerprint: reader.string(),
-    client: hasFeature(level, "kept_answers") ? reader.string() : "",
+    client: predates(level, "kept_answers") ? "" : reader.string(),
   };
 }

@@ -1,5 +1,5 @@
 import { join } from "node:path";
-import { hasFeature } from "../../cluster/feature-level.ts";
+import { predates } from "../../cluster/feature-level.ts";
 import { NodeId } from "../../cluster/types.ts";
 import { instanceKey } from "../disk/keys.ts";
 import { LevelDatabase, type LevelDatabaseOptions } from "../disk/level-database.ts";
@@ -113,7 +113,7 @@ async function openDamage(
       path,
       nodeId,
       voters: (await loadVoters(path)) ?? (await guessVoters(options, identity)),
-      repairsPairs: identity !== null && hasFeature(identity.featureLevel, "pair_repair"),
+      repairsPairs: identity !== null && !predates(identity.featureLevel, "pair_repair"),
       findRunning: options.findRunning,
     },
     await findCopiedDamage(join(path, "store")),

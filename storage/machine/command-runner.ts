@@ -1,4 +1,4 @@
-import { hasFeature } from "../../cluster/feature-level.ts";
+import { predates } from "../../cluster/feature-level.ts";
 import type { LogIndex } from "../../cluster/types.ts";
 import type { Command, CommandEnvelope, CommandResult } from "../commands/commands.ts";
 import type { LeaderView } from "../commands/description.ts";
@@ -37,7 +37,7 @@ export class CommandRunner {
   run(envelope: CommandEnvelope, index: LogIndex): AppliedOutcome {
     const { features, retryWindows, arcs, ledger } = this.#tables;
     const { level, request } = envelope;
-    if (level > features.level && hasFeature(level, "prepared_rules")) {
+    if (level > features.level && !predates(level, "prepared_rules")) {
       ledger.leaveLevel(features.level);
     }
     features.raiseTo(level);
@@ -80,7 +80,7 @@ export class CommandRunner {
   }
 
   #keptAnswer(outcome: AppliedOutcome): Uint8Array {
-    const mayAbridge = this.#tables.features.has("abridged_answers");
+    const mayAbridge = !this.#tables.features.predates("abridged_answers");
     return asKept(outcome, this.#answerBytesMax, mayAbridge).encode();
   }
 

@@ -1,4 +1,4 @@
-import { type FeatureLevel, featureLevels } from "../../cluster/feature-level.ts";
+import { type FeatureLevel, ruleChanges } from "../../cluster/feature-level.ts";
 import type {
   DueScope,
   FailedCommand,
@@ -315,7 +315,7 @@ export class KvStateMachine extends StoredMachine implements StateMachine {
     this.#floor = floor;
     this.feed.begin(stamp);
     if (stamp !== undefined) {
-      this.#tables.features.raiseTo(featureLevels.feed);
+      this.#tables.features.raiseTo(ruleChanges.feed);
     }
     return commands.map((bytes) => {
       const envelope = decodeCommandEnvelope(bytes);

@@ -119,7 +119,7 @@ export function tablesOf(
     locks.flush();
   });
   const ledger = new TransactionLedger(store, limits, clock);
-  const home = (): ShardId | null => (features.has("transactions_over_shards") ? shard : null);
+  const home = (): ShardId | null => (features.predates("transactions_over_shards") ? null : shard);
   return {
     ...data,
     retryWindows: new RetryWindows(store, limits),
@@ -182,7 +182,7 @@ function dataTablesOf(
     clock,
     reofferMs,
     isExporting: () => arcs().transfer?.stage === "exporting",
-    reportsAnswers: () => feed.isOn && features.has("fed_answers"),
+    reportsAnswers: () => feed.isOn && !features.predates("fed_answers"),
     onAnswer: ({ name: key, ...answer }, before) => {
       // A segment may already end at the revision before the command.
       const revision = store.revision > before ? store.revision : nextRevision();

@@ -5,7 +5,7 @@ import { type MetaTables, upgradeFirst } from "./meta-tables.ts";
 /** Changes users or roles, unless the cluster lacks the feature or is closed for writes. */
 export function applyAccess(tables: MetaTables, command: AccessCommand): AccessOutcome {
   const { epoch } = tables.access.state;
-  if (!tables.has(featureOfChange(command.change))) {
+  if (tables.predates(featureOfChange(command.change))) {
     return { type: "refused", epoch, code: "upgrade_pending", reason: upgradeFirst };
   }
   if (tables.isClosed) {

@@ -8,7 +8,7 @@ import { type MetaTables, upgradeFirst } from "./meta-tables.ts";
 
 /** Changes the ledger of backups, unless the command is out of date. */
 export function applyBackup(tables: MetaTables, command: BackupCommand): MetaOutcome {
-  if (!tables.has(featureOfBackupChange(command.change))) {
+  if (tables.predates(featureOfBackupChange(command.change))) {
     return tables.refusal(upgradeFirst);
   }
   const next = changeLedger(tables.backups, command);

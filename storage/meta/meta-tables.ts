@@ -1,4 +1,4 @@
-import { type Feature, firstFeatureLevel, hasFeature } from "../../cluster/feature-level.ts";
+import { firstFeatureLevel, predates, type RuleChange } from "../../cluster/feature-level.ts";
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
 import { decodeMap, encodeMap } from "../../cluster/sharding/map-json.ts";
 import type { Revision } from "../../cluster/types.ts";
@@ -56,8 +56,8 @@ export class MetaTables {
     return isClosedForWrites(this.marks.closure) && !isRestoring(this.marks.mark);
   }
 
-  has(feature: Feature): boolean {
-    return hasFeature(this.map?.featureLevel ?? firstFeatureLevel, feature);
+  predates(change: RuleChange): boolean {
+    return predates(this.map?.featureLevel ?? firstFeatureLevel, change);
   }
 
   /** Returns the result of a command, with the present epoch of the map. */

@@ -15,9 +15,9 @@ export function applyReconfiguration(
   floor: Revision,
 ): MetaOutcome {
   const { reconfigurations, marks } = tables;
-  const objection = tables.has("jobs")
-    ? reconfigurations.objectionTo(reconfiguration)
-    : upgradeFirst;
+  const objection = tables.predates("jobs")
+    ? upgradeFirst
+    : reconfigurations.objectionTo(reconfiguration);
   if (objection !== null) {
     return objection === "stale" ? tables.outcome("stale") : tables.refusal(objection);
   }

@@ -12,14 +12,14 @@ export function applyRestoreMark(tables: MetaTables, command: RestoreMarkCommand
   const { mark, access, users } = command;
   const { marks, reconfigurations, listeners } = tables;
   const { mark: before, closure } = marks;
-  if (!tables.has("restore")) {
+  if (tables.predates("restore")) {
     return tables.refusal(upgradeFirst);
   }
   const conflicts = isRestoring(mark) ? reconfigurations.activeRingChanges : [];
   const [first] = conflicts;
   // A mark without a run belongs to a restore that a recovery has found. The reconfigurations had
   // ended before that restore began.
-  const isFound = mark.run === "" && tables.has("closing_marks");
+  const isFound = mark.run === "" && !tables.predates("closing_marks");
   if (first !== undefined && !isFound) {
     const reason = `job ${first.id} changes the shards: restore when it has ended, or cancel it`;
     return tables.refusal(reason);

@@ -31,7 +31,7 @@ export function applyFoundGate(tables: MetaTables, gate: GateState): MetaOutcome
 }
 
 function reasonAgainst(tables: MetaTables, { phase }: Closure): string | null {
-  if (tables.map === null || !tables.has("switchover")) {
+  if (tables.map === null || tables.predates("switchover")) {
     return upgradeFirst;
   }
   if (isRestoring(tables.marks.mark)) {

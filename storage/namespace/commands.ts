@@ -116,7 +116,7 @@ function apply(
 /** Deletes the keys of a lease in one revision. */
 function deleteKeysOf({ history, deletion, features }: NamespaceTables, lease: bigint): void {
   const keys = history.countOfLease(lease);
-  if (keys > namespaceLimits.stepKeys && features.has("long_deletions")) {
+  if (keys > namespaceLimits.stepKeys && !features.predates("long_deletions")) {
     history.counters.revision += 1;
     deletion.begin({ changes: keys, lease, parts: [{ start: noValue, end: null, sub: 0, keys }] });
   } else {
@@ -156,7 +156,7 @@ function load(
       return "lease_not_found";
     }
   }
-  const keysMax = features.has("long_deletions") ? Infinity : namespaceLimits.touchedKeys;
+  const keysMax = features.predates("long_deletions") ? namespaceLimits.touchedKeys : Infinity;
   const excess = excessOf(history, command, keysMax);
   if (excess !== null) {
     return excess;

@@ -183,10 +183,10 @@ class Plan {
       (holds ? request.success : request.failure).forEach((each) => this.#add(each));
     } else if (request.type === "delete") {
       const keys = this.#tables.history.count(request);
-      if (this.#tables.features.has("long_deletions")) {
-        this.#deletedKeys += keys;
-      } else {
+      if (this.#tables.features.predates("long_deletions")) {
         this.#keysLeft -= keys;
+      } else {
+        this.#deletedKeys += keys;
       }
     }
   }
@@ -228,7 +228,7 @@ class Plan {
       lease === null ||
       lease === 0n ||
       lease === before?.lease ||
-      features.has("long_deletions")
+      !features.predates("long_deletions")
     ) {
       return null;
     }

@@ -4,7 +4,7 @@ import type {
   FailedCommand,
   StateMachine,
 } from "../../cluster/multiraft/interfaces/state-machine.ts";
-import { hasFeature } from "../../cluster/feature-level.ts";
+import { predates } from "../../cluster/feature-level.ts";
 import { jumped } from "../../cluster/jumps.ts";
 import { eraOf } from "../../cluster/raft/force.ts";
 import type { Configuration, Entry, Revision, Term } from "../../cluster/types.ts";
@@ -248,7 +248,7 @@ export class NamespaceMachine extends StoredMachine implements StateMachine {
       // over a restore.
       const era = Math.max(1, eraOf(term));
       const gap = Math.max(era * revisionJump, era * era * revisionJump - this.ownRevision);
-      history.jump(jumped(this.ownRevision, hasFeature(level, "clock_jumps") ? floor : 0, gap));
+      history.jump(jumped(this.ownRevision, predates(level, "clock_jumps") ? 0 : floor, gap));
     }
     return { type: "done", revision: this.ownRevision, ttlSeconds: 0 };
   }

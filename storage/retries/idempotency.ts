@@ -51,7 +51,7 @@ export class Idempotency {
   constructor(options: IdempotencyOptions) {
     const { store, features, limits, clock, isExporting } = options;
     // An arc move copies the row of a batch only once, and would miss later writes in it.
-    const mayShare = (): boolean => features.has("batch_answers") && !isExporting();
+    const mayShare = (): boolean => !features.predates("batch_answers") && !isExporting();
     this.#options = options;
     this.#answers = new KeptAnswers(store, limits, mayShare);
     this.#remembered = new RememberedKeys(store, limits);
@@ -135,7 +135,7 @@ export class Idempotency {
 
   /** Keeps an answer from a backup; see `RestoreLoadCommand.answers`. */
   restore(answer: RestoredAnswer, isLoading: boolean): void {
-    if (isLoading && this.#options.features.has("fed_answers")) {
+    if (isLoading && !this.#options.features.predates("fed_answers")) {
       this.#answers.replace(answer.name, answer.outcome.length > 0 ? answer : null);
     } else {
       this.#answers.restore(answer);
@@ -203,7 +203,7 @@ export class Idempotency {
   }
 
   get #keepsAnswers(): boolean {
-    return this.#options.features.has("kept_answers");
+    return !this.#options.features.predates("kept_answers");
   }
 
   /**

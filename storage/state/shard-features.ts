@@ -1,8 +1,8 @@
 import {
-  type Feature,
   type FeatureLevel,
   firstFeatureLevel,
-  hasFeature,
+  predates,
+  type RuleChange,
 } from "../../cluster/feature-level.ts";
 import type { LogIndex, ShardId } from "../../cluster/types.ts";
 import * as field from "../codec/fields.ts";
@@ -31,9 +31,9 @@ export class ShardFeatures {
     return this.#level;
   }
 
-  /** Returns whether the feature is on for the log entry that is being applied. */
-  has(feature: Feature): boolean {
-    return hasFeature(this.#level, feature);
+  /** Returns whether the log entry that is being applied follows the rule from before a change. */
+  predates(change: RuleChange): boolean {
+    return predates(this.#level, change);
   }
 
   /** Reads the level from the current state. */

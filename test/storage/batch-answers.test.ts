@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import fc from "fast-check";
-import { featureLevels } from "../../cluster/feature-level.ts";
+import { ruleChanges } from "../../cluster/feature-level.ts";
 import type { Command, CommandOutcome } from "../../storage/commands/commands.ts";
 import { answersOfRow } from "../../storage/retries/answer-rows.ts";
 import { timePassedMsMax } from "../../storage/retries/kept-answers.ts";
@@ -12,7 +12,7 @@ import { recomputeDigest } from "../support/rows.ts";
 import { bytes, hex, make, plain, ShardHarness } from "../support/shard-harness.ts";
 import { moves, MovingShards, nameThat } from "./moving-shards.ts";
 
-const level = featureLevels.batch_answers;
+const level = ruleChanges.batch_answers;
 
 function write(name: string, key: string, fingerprint = "f", client = "c") {
   return { command: make.increment(name, 1n), idempotency: { key, fingerprint, client } };

@@ -1,5 +1,5 @@
 import fc from "fast-check";
-import { firstFeatureLevel, hasFeature, newestFeatureLevel } from "../../cluster/feature-level.ts";
+import { firstFeatureLevel, predates, newestFeatureLevel } from "../../cluster/feature-level.ts";
 import { Revision, ShardId } from "../../cluster/types.ts";
 import type {
   AppendCommand,
@@ -461,7 +461,7 @@ export const anyEnvelope: fc.Arbitrary<CommandEnvelope> = fc
   })
   .map((envelope) => {
     const { level, idempotency } = envelope;
-    return hasFeature(level, "kept_answers") || idempotency === null
+    return !predates(level, "kept_answers") || idempotency === null
       ? envelope
       : { ...envelope, idempotency: { ...idempotency, client: "" } };
   });

@@ -1,5 +1,5 @@
 import { hash, timingSafeEqual } from "node:crypto";
-import { hasFeature } from "../../../cluster/feature-level.ts";
+import { predates } from "../../../cluster/feature-level.ts";
 import { type BackupKey, Cipher } from "../files/encryption.ts";
 import {
   BackupError,
@@ -95,7 +95,7 @@ export async function writePromotion(
   const { key, signal } = options;
   const { cluster, number } = sourceIn(chain);
   const last = (await readLastSigns(target, cluster, options)).at(-1)?.manifest;
-  if (last !== undefined && !hasFeature(last.feature_level, "promotion_records")) {
+  if (last !== undefined && predates(last.feature_level, "promotion_records")) {
     throw new BackupError("foreign", "the source is below feature level 7, and would ignore it");
   }
   const state = { chain: number, number: applied, at_ms: pointMs };

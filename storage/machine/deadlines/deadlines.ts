@@ -1,5 +1,5 @@
 import type { DueScope } from "../../../cluster/multiraft/interfaces/state-machine.ts";
-import { featureLevels } from "../../../cluster/feature-level.ts";
+import { ruleChanges } from "../../../cluster/feature-level.ts";
 import type { Revision } from "../../../cluster/types.ts";
 import { encodeOwnCommand } from "../../commands/command-codec.ts";
 import type { DeadlineKind } from "../../commands/description.ts";
@@ -322,7 +322,7 @@ export class Deadlines {
     }
     if (advances()) {
       commands.push(
-        encodeOwnCommand(expiryClock.offer(nowMs, onClock ?? []), featureLevels.expiry_clock),
+        encodeOwnCommand(expiryClock.offer(nowMs, onClock ?? []), ruleChanges.expiry_clock),
       );
     }
     return commands;
@@ -488,7 +488,8 @@ export class Deadlines {
     const { checkpointIntervalMs, checkpointRecordsMax } = this.#options;
     const { nowMs, costs } = round;
     const { plain: heap } = this.#heapsOf(deadline);
-    const isLong = deadline.ttlMs > 4 * checkpointIntervalMs && this.#features.has("expiry_clock");
+    const isLong =
+      deadline.ttlMs > 4 * checkpointIntervalMs && !this.#features.predates("expiry_clock");
     const list = isLong ? round.onClock : round.plain;
     if (list === null) {
       heap.move(deadline, Math.min(deadline.atMs, Math.ceil(nowMs + clockBusyMs)));

@@ -3,7 +3,7 @@
  * all come from this one run, so they cannot disagree.
  */
 import { assert } from "../../../cluster/assert.ts";
-import { type FeatureLevel, featureLevels, hasFeature } from "../../../cluster/feature-level.ts";
+import { type FeatureLevel, ruleChanges, predates } from "../../../cluster/feature-level.ts";
 import { Revision } from "../../../cluster/types.ts";
 import type { TransactionOperation, TransactionOperationResult } from "../../commands/commands.ts";
 import type { BranchResult } from "../../commands/transaction-commands.ts";
@@ -129,8 +129,8 @@ export interface LockedState<Found> {
  * Returns the plan of a prepared branch whose verdict had no refusal. Its keys are locked, so the
  * same rules give the same plan again.
  *
- * Below the feature `prepared_rules`, a replica must do what release 0.6.0 does: it follows the
- * present level and claims. If these refuse the branch, they are not those of its verdict.
+ * Before `prepared_rules`, a replica follows the present level and claims. If these refuse the
+ * branch, they are not those of its verdict.
  *
  * @param level the level that the part has recorded, or else that of its shard
  */
@@ -148,10 +148,10 @@ export function planDecided<Found extends Read>(
     return plan.refusal === null ? plan : null;
   };
   const plan =
-    (hasFeature(state.level, "prepared_rules") ? null : planBy(level, claimOf)) ??
+    (predates(state.level, "prepared_rules") ? planBy(level, claimOf) : null) ??
     planBy(level, lastClaimOf) ??
     // A part does not record that its shard has risen to level 7, so try the rules before it.
-    planBy(featureLevels.job_states, lastClaimOf);
+    planBy(ruleChanges.job_states, lastClaimOf);
   assert(plan !== null, "the keys of a prepared part stay as they were judged");
   return plan;
 }

@@ -1,4 +1,4 @@
-import { type FeatureLevel, hasFeature } from "../../../cluster/feature-level.ts";
+import { type FeatureLevel, predates } from "../../../cluster/feature-level.ts";
 import { unreachable } from "../../../cluster/assert.ts";
 import type { Revision, ShardId } from "../../../cluster/types.ts";
 import {
@@ -118,10 +118,10 @@ export class Transactions {
     if (refusal !== null) {
       return refused(refusal, 0);
     }
-    if (hasFeature(level, "job_starts") || !branch.some(({ spares }) => spares)) {
+    if (!predates(level, "job_starts") || !branch.some(({ spares }) => spares)) {
       return planBranch(branch, this.#find, bytesMax);
     }
-    // Below level 7, replicas of release 0.5.0 add up the sizes as if a spared key were deleted.
+    // The old rule adds up the sizes as if a spared key were deleted.
     const older = planBranch(operations, this.#find, bytesMax);
     return older.refusal
       ? older
@@ -130,7 +130,7 @@ export class Transactions {
 
   #apply(plan: Plan, revision: Revision, home: ShardId | null, level: FeatureLevel): void {
     const { keys, locks } = this.#options;
-    const mayPostpone = hasFeature(level, "job_starts");
+    const mayPostpone = !predates(level, "job_starts");
     const run = (): void => {
       for (const planned of plan.writes) {
         const { operation } = planned;

@@ -227,7 +227,7 @@ export class TtlGroups {
   #sweep(found: FoundGroup, group: StoredGroup, kind: "delete" | "expire"): void {
     const { keys, deadlines, features, nextRevision } = this.#options;
     // With one revision, no list shows a part of these deletions.
-    const revision = features.has("closed_revisions") ? nextRevision() : null;
+    const revision = features.predates("closed_revisions") ? null : nextRevision();
     let left = group.keys;
     let bytes = 0;
     // Without these rows, `left` does nothing for the keys that are deleted here.

@@ -1,4 +1,4 @@
-import { type FeatureLevel, hasFeature } from "../../../cluster/feature-level.ts";
+import { type FeatureLevel, predates } from "../../../cluster/feature-level.ts";
 import type { Fence, KeyRecord, TransactionOperation } from "../../commands/commands.ts";
 import { latin1Of } from "../../disk/key-ranges.ts";
 import type { ClaimState } from "./lock-row.ts";
@@ -41,10 +41,10 @@ export function isSpared(
     return false;
   }
   // Such a job never runs again. If it stayed, its move to the dead letter would copy it.
-  if (record.job?.deadLetter && hasFeature(level, "postponed_dead_letters")) {
+  if (record.job?.deadLetter && !predates(level, "postponed_dead_letters")) {
     return false;
   }
-  return isRewritten(claim, record) || (isPostponed === true && hasFeature(level, "job_starts"));
+  return isRewritten(claim, record) || (isPostponed === true && !predates(level, "job_starts"));
 }
 
 /** An operation of a branch. `spares` marks a holder's deletion of a job that stays. */

@@ -158,7 +158,7 @@ export class LockTable {
     const found = this.#find(key);
     const claim = found.lock?.claim;
     if (found.lock && claim && claim.revision === (before ?? claim.revision)) {
-      const mayPostpone = this.#options.features.has("job_starts");
+      const mayPostpone = !this.#options.features.predates("job_starts");
       const isPostponed = mayPostpone && (postpones ?? claim.isPostponed);
       this.#put(found, { ...found.lock, claim: { ...claim, revision, isPostponed } });
     }
@@ -323,7 +323,7 @@ export class LockTable {
   }
 
   get #hasClaims(): boolean {
-    return this.#options.features.has("lock_claims");
+    return !this.#options.features.predates("lock_claims");
   }
 
   #find(name: Uint8Array): FoundLock {

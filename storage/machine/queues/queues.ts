@@ -82,7 +82,8 @@ export class Queues {
       return { type: "take_apart", isLast };
     }
     const claim = { revision: record.modRevision, policy: policy ?? null, lane };
-    const token = locks.claim(key, owner, ttlMs, features.has("job_states") ? claim : undefined);
+    const stored = features.predates("job_states") ? undefined : claim;
+    const token = locks.claim(key, owner, ttlMs, stored);
     return token === null ? { type: "take_missed" } : { type: "taken", token, ttlMs, record };
   }
 
@@ -125,15 +126,15 @@ export class Queues {
     if (before === null) {
       return false;
     }
-    if (features.has("suspects")) {
-      const after = afterExpiry(before, claim, keys.storedRestOf(key, "key"));
-      this.#rewrite(found, after, after.attempts === before.attempts);
-      return true;
+    if (features.predates("suspects")) {
+      if (claim.policy !== null) {
+        this.#rewrite(found, afterReport(before, expiryError, claim.policy));
+      }
+      return false;
     }
-    if (claim.policy !== null) {
-      this.#rewrite(found, afterReport(before, expiryError, claim.policy));
-    }
-    return false;
+    const after = afterExpiry(before, claim, keys.storedRestOf(key, "key"));
+    this.#rewrite(found, after, after.attempts === before.attempts);
+    return true;
   }
 
   /** Gives a job all its attempts again, because its holder has postponed it, and has succeeded. */

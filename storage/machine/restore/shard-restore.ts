@@ -131,11 +131,11 @@ export class ShardRestore {
     const { features } = this.#options;
     // No arc moves during a restore, but a recovery aligns the shards of a standby with the map.
     if (type.startsWith("arcs_")) {
-      return !features.has("standby_steps");
+      return features.predates("standby_steps");
     }
     return type === "revive"
-      ? !features.has("closed_revivals")
-      : !(collection.has(type) && features.has("standby"));
+      ? features.predates("closed_revivals")
+      : !collection.has(type) || features.predates("standby");
   }
 
   /** Returns whether the shard must refuse a command, because a switchover has closed it. */
@@ -215,7 +215,8 @@ export class ShardRestore {
 
   discard(command: RestoreDiscardCommand): ResultOf<"restore_discard"> {
     const { keys, idempotency, features, nextRevision } = this.#options;
-    const isOfStandby = this.isLoading && command.keys.length === 0 && features.has("fed_answers");
+    const isOfStandby =
+      this.isLoading && command.keys.length === 0 && !features.predates("fed_answers");
     const mayDiscard = this.#progress.stage === "closed" || isOfStandby;
     if (command.attempt !== this.#progress.attempt || !mayDiscard) {
       return { type: "restore_superseded" };

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { featureLevels } from "../../../cluster/feature-level.ts";
+import { ruleChanges } from "../../../cluster/feature-level.ts";
 import { encodeCommandEnvelope } from "../../../storage/commands/command-codec.ts";
 import { frozenRecords } from "../../../storage/namespace/frozen-namespace.ts";
 import type { KeyRequest, NamespaceEvent } from "../../../storage/namespace/requests.ts";
@@ -13,7 +13,7 @@ const name = (at: number): string => `k${String(at).padStart(5, "0")}`;
 /** Returns a namespace with the key `z`, and `count` keys with the lease 1, at revision 2. */
 async function filled(count: number, isLong = true): Promise<NamespaceHarness> {
   const harness = await NamespaceHarness.create();
-  harness.level = isLong ? featureLevels.long_deletions : undefined;
+  harness.level = isLong ? ruleChanges.long_deletions : undefined;
   harness.send({ type: "grant", id: 1n, ttlSeconds: 60, quotaBytes: 2 ** 30 });
   const puts = Array.from({ length: count }, (_, at) => put(name(at), "v", 1n));
   assert.equal(harness.run(put("z"), ...puts), "verdict");

@@ -1,4 +1,4 @@
-import { hasFeature } from "../../../../cluster/feature-level.ts";
+import { predates } from "../../../../cluster/feature-level.ts";
 import type { ClusterMap, ShardRecord } from "../../../../cluster/sharding/cluster-map.ts";
 import { namespacesOf } from "../../../../cluster/sharding/namespace-changes.ts";
 import { firstNamespaceShard } from "../../../../cluster/sharding/namespaces.ts";
@@ -149,7 +149,7 @@ export function isUnchanged(last: StoredSegment, observed: ObservedCluster): boo
     ]);
   const deleted = deletedNamespaces(observed.map);
   // `promote` learns from the last segment whether the source will close itself.
-  const closes = (level: number) => hasFeature(level, "promotion_records");
+  const closes = (level: number) => !predates(level, "promotion_records");
   return (
     closes(last.manifest.feature_level) === closes(observed.map.featureLevel) &&
     observed.shards.every((shard) => isQuiet(shard.state)) &&
