@@ -81,15 +81,6 @@ async function untilReady(stage: Stage, id: string, start: () => Promise<unknown
   assert.ok(hasAll, `${id} is ready at ${own.join()}, before ${before.join()}`);
 }
 
-/** Waits until a node, which need not have findings, has lost another and knows new leaders. */
-function untilLost(url: string, lost: string): Promise<true> {
-  return eventually(`${url} does without ${lost}`, limits.settleMs, async () => {
-    const { nodes, shards } = await clusterSeenBy(url);
-    const isLost = nodes.some((node) => node.node_id === lost && !node.is_connected);
-    return (isLost && shards.every(({ leader }) => (leader ?? lost) !== lost)) || null;
-  });
-}
-
 const everyday: Record<string, State> = {
   "an interrupted restore": {
     async enter(stage) {

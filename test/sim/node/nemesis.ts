@@ -297,7 +297,7 @@ export class Nemesis {
    * restart. This is `machine` if all machines already have the wanted release.
    */
   #withRelease(kind: "restart" | "upgrade" | "downgrade", machine: Machine): Machine {
-    const { machines, random, scenario } = this.#options;
+    const { machines, random } = this.#options;
     const level = kind === "upgrade" ? newestFeatureLevel : lowestServedLevel;
     // Do not choose a paused machine. Its process cannot be restarted now, so it would continue
     // with the old value of `featureLevel`.
