@@ -90,7 +90,8 @@ async function worthwhile(log: Log, covered: Set<string>): Promise<RecordedLog |
 
 /**
  * Cuts a log before the first entry that has another effect in this version, and reports it. Tests
- * also apply entries that no node sends. A difference in any other entry is a bug.
+ * also apply entries that no node sends, such as a lock command with an Idempotency-Key below level
+ * 7, and entries that must throw. A difference in any other entry is a bug.
  */
 async function agreedPart(log: Log): Promise<Log> {
   const theirs = effectsOf(await machineFor(root, log), log);
@@ -101,7 +102,7 @@ async function agreedPart(log: Log): Promise<Log> {
       count += 1;
     }
   } catch {
-    // Some tests apply entries that must throw.
+    // It is reported below.
   }
   if (count < log.entries.length) {
     console.log(`entry ${count + 1} of a ${log.kind} log differs: ${log.entries[count]}`);
