@@ -99,7 +99,7 @@ export const ruleChanges = {
   clock_jumps: 6,
   /** A change of the ring keeps out even the mark with which a recovery closes a cluster. */
   closing_marks: 6,
-  /** The feed has no kept answers, and a restore neither replaces nor deletes any while it loads. */
+  /** The feed has no kept answers, and a loading restore neither replaces nor deletes any. */
   fed_answers: 6,
   /** A map names no writers of continuous backup. */
   archivers: 6,

@@ -124,19 +124,8 @@ export function buildCore(options: ClusterNodeOptions): WholeCore {
   const recentLoads: RecentLoads = new RecentLoads(env.nodeId, loads, clock);
   const leaderOf = (shard: ShardId): NodeId | null => sureLeader(env, multiRaft, leaders, shard);
   const budget = new Budget(config);
-  const offered = {
-    env,
-    replicas,
-    meta,
-    router,
-    peers,
-    loads,
-    access,
-    budget,
-    leaderOf,
-    isConnected,
-  };
-  const own = { usage, hub, bulk, namespaceReplicas, addresses, reconciler, ticker };
+  const offered = { env, replicas, meta, router, peers, loads, access, budget, leaderOf };
+  const own = { isConnected, usage, hub, bulk, namespaceReplicas, addresses, reconciler, ticker };
   return { ...base, ...offered, ...own };
 }
 

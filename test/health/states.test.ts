@@ -10,7 +10,6 @@ import { RecordWriter } from "../../storage/backup/records/records.ts";
 import { openTarget } from "../../storage/backup/targets/open-target.ts";
 import { olderRelease, unpackRelease } from "../e2e/previous-release.ts";
 import { whyNoProgram } from "../ops/support/debian-program.ts";
-import { clusterSeenBy } from "../support/cluster-view.ts";
 import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
