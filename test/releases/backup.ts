@@ -90,8 +90,8 @@ export async function laterChanges(write: Write): Promise<void> {
 }
 
 /** Returns everything that a restore keeps. It gives native keys new revisions. */
-export async function stateOf(url: string, hasJobStates = true): Promise<unknown> {
-  const read = writerTo(url, {});
+export async function stateOf(url: string, hasJobStates = true, headers = {}): Promise<unknown> {
+  const read = writerTo(url, headers);
   const list = async (name: string, ...request: Parameters<Write>) => {
     const items: unknown = (await read(...request))[name];
     assert.ok(Array.isArray(items), `${request[0]} has ${name}`);
@@ -117,7 +117,7 @@ export async function stateOf(url: string, hasJobStates = true): Promise<unknown
     // Recordings from before level 6 have neither.
     ...(jobs.length + limited.length > 0 && { jobs, limited }),
     keys: only(keys, "key key64 value encoding content_type version ttl_group hours"),
-    large: hash("sha256", await (await fetch(`${url}/v1/kv/large`)).bytes()),
+    large: hash("sha256", await (await fetch(`${url}/v1/kv/large`, { headers })).bytes()),
     namespaces: only(namespaces, "name state quota_bytes history_seconds key_count lease_count"),
     pairs: only(pairs, "key value create_revision mod_revision version lease"),
     roles: only(await list("roles", "GET /v1/roles"), "name grants"),

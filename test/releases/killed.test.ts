@@ -64,7 +64,8 @@ for (const release of releasesWith("killed")) {
     async (context) => {
       const { recorded, folder } = await unpacked(context, release);
       await using trio = await Trio.onRecordedPorts(folder);
-      const [node] = trio.start(checkout, [0]);
+      // Otherwise, access control would refuse the requests before their routes do.
+      const [node] = trio.start(checkout, [0], ["--revocation-delay-max=none"]);
       const token = recorded.administrator["authorization"]?.replace("Bearer ", "");
       const variables = { FLOTILLA_ENDPOINTS: node.url, ...(token && { FLOTILLA_TOKEN: token }) };
       const flotilla = flotillaWith(folder, variables);

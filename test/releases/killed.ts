@@ -55,11 +55,15 @@ export class Trio {
   }
 
   /** Starts the nodes with these indexes. */
-  start(checkout: Checkout, indexes: readonly number[] = [0, 1, 2]): readonly RunningNode[] {
+  start(
+    checkout: Checkout,
+    indexes: readonly number[] = [0, 1, 2],
+    moreFlags: readonly string[] = [],
+  ): readonly RunningNode[] {
     const founders = this.#ports.map((port, at) => `n${at + 1}=127.0.0.1:${port + 1}`);
     return indexes.map((at) => {
       const id = `n${at + 1}`;
-      const flags = [`--node-id=${id}`, `--initial-cluster=${founders.join()}`];
+      const flags = [`--node-id=${id}`, `--initial-cluster=${founders.join()}`, ...moreFlags];
       return (this.nodes[at] = checkout.start(join(this.#folder, id), this.#ports[at], flags));
     });
   }

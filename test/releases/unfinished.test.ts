@@ -19,9 +19,10 @@ async function unpacked(context: TestContext, name: string) {
   const folder = await temporaryDirectory(context);
   const recording = readArchive<Unfinished>(name);
   await writeFiles(recording.files, folder);
-  const flotilla = async (url: string, ...words: string[]): Promise<void> => {
+  const flotilla = async (url: string, ...words: string[]): Promise<string> => {
     const ended = await flotillaWith(folder)(...words, `--endpoints=${url}`);
     assert.equal(ended.code, 0, ended.stdout + ended.stderr);
+    return ended.stdout;
   };
   return { ...recording, folder, data: join(folder, "data"), flotilla };
 }
@@ -46,7 +47,8 @@ test("a job that 0.2.0 has begun moves the remaining keys to their new shards", 
       return only.state === "running" ? null : only;
     });
     assert.equal(job.state, "done");
-    assert.equal((await read("GET /v1/cluster"))["shards"]?.length, 1 + 2 + 3);
+    // The meta shard and a namespace, two old data shards, and three new ones.
+    assert.equal((await read("GET /v1/cluster"))["shards"]?.length, 2 + 2 + 3);
     assert.deepEqual(await stateOf(url), state);
   });
 });
@@ -54,8 +56,12 @@ test("a job that 0.2.0 has begun moves the remaining keys to their new shards", 
 test("a standby of level 4 opens with the state that it has", async (context) => {
   const { data, flotilla, applied } = await unpacked(context, "35b31dbc.standby");
   await checkout.run(data, async (url) => {
-    await flotilla(url, "promote", "--without-target");
-    assert.deepEqual(await stateOf(url), applied);
+    // A standby of that level leaves the users and roles in its target.
+    const flags = ["--without-target", "--recover-administrator", "--output=json"];
+    const { token } = JSON.parse(await flotilla(url, "promote", ...flags));
+    const opened = await stateOf(url, true, { authorization: `Bearer ${token}` });
+    const withoutUsers = (state: unknown) => ({ ...Object(state), users: [], roles: [] });
+    assert.deepEqual(withoutUsers(opened), withoutUsers(applied));
   });
 });
 
@@ -69,7 +75,8 @@ test("a standby of level 4 follows its target, and opens with the newest state",
     await eventually("the standby has a further segment", limits.jobMs, async () =>
       (await standby()).applied > before ? true : Promise.reject(new Error(replicator.said)),
     );
-    await flotilla(url, "promote", "target");
+    // A source of that level would ignore the record of a promotion, so none is stored.
+    await flotilla(url, "promote", "--without-target");
     assert.deepEqual(await stateOf(url), state);
   });
 });
@@ -82,7 +89,9 @@ test("the export of each release is imported whole", async (context) => {
       const { flotilla, state } = await unpacked(context, `${release}.export`);
       await flotilla(url, "import", "export");
       assert.deepEqual(await keysOf(url), state, release);
-      await writerTo(url, {})("DELETE /v1/kv?prefix=");
+      for (const prefix of ["e", "j", "k", "t"]) {
+        await writerTo(url, {})(`DELETE /v1/kv?prefix=${prefix}`);
+      }
       assert.deepEqual(await keysOf(url), []);
     }
   });
