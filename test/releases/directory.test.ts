@@ -22,20 +22,7 @@ async function unpackRecorded(release: string, data: string): Promise<readonly R
   const { files, probes } = JSON.parse(text) as RecordedDirectory;
   await unpack(files, data);
   assert.ok(probes.length > 0);
-  return probes.flatMap(withCurrentNames);
-}
-
-/** Recordings have the names `prev` and `locks`, which are now `previous` and `items`. */
-function withCurrentNames(probe: RecordedProbe): readonly RecordedProbe[] {
-  // A kept answer belongs to the exact request, and no client can send this one any more.
-  if (/\bprev\b/.test(JSON.stringify(probe.request))) {
-    return [];
-  }
-  if (probe.request[0] !== "GET /v1/locks") {
-    return [probe];
-  }
-  const { locks, ...others } = Object(probe.answer.body);
-  return [{ ...probe, answer: { ...probe.answer, body: { items: locks, ...others } } }];
+  return probes;
 }
 
 for (const file of readdirSync(recorded).filter((name) => name.endsWith(".directory.json"))) {
