@@ -5,8 +5,8 @@ import { test, type TestContext } from "node:test";
 import { unpackRelease } from "../e2e/previous-release.ts";
 import { freePorts } from "../support/cluster.ts";
 import { flotillaWith } from "../support/command.ts";
-import { until } from "../support/eventually.ts";
-import { notInGate } from "../support/limits.ts";
+import { eventually, until } from "../support/eventually.ts";
+import { limits, notInGate } from "../support/limits.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import { root } from "../tiers.ts";
 import { readArchive, readFiles, releasesWith, writeFiles } from "./archive.ts";
@@ -75,8 +75,13 @@ for (const release of releasesWith("killed")) {
       if (!["0.7.0", "0.8.0"].includes(release)) {
         await checkNotServing(node, recorded);
       }
-      const plan = await flotilla("recover", "plan", "--output=json");
-      const applied = await flotilla("recover", "apply", JSON.parse(plan.stdout).id);
+      const id = await eventually("there is a plan", limits.settleMs, async () => {
+        const { stdout, stderr } = await flotilla("recover", "plan");
+        return (
+          /recover apply (\w+)/.exec(stdout)?.[1] ?? Promise.reject(new Error(stdout + stderr))
+        );
+      });
+      const applied = await flotilla("recover", "apply", id);
       assert.equal(applied.code, 0, applied.stdout + applied.stderr);
       await node.ready();
       await checkProbes(
