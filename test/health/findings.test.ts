@@ -268,15 +268,6 @@ const cases: Record<string, [Scene, string, RegExp?, RegExp?]> = {
     "bad cluster_split",
     /sides of n1, n2 and of n3/,
   ],
-  "a split of an earlier release": [
-    {
-      reach: { n1: [], n2: ["n3"], n3: ["n2"] },
-      cluster: (id) => (id === "n1" ? recovered.cluster() : {}),
-      nodes: { n2: dead, n3: dead },
-    },
-    "bad cluster_split",
-    /sides of n1 and of n2, n3/,
-  ],
   "a single node": [
     { ids: ["n1"] },
     "healthy no_redundancy",
@@ -341,14 +332,6 @@ const cases: Record<string, [Scene, string, RegExp?, RegExp?]> = {
     /writes do not depend/,
   ],
   "a node without its copies": [{ facts: { incompleteShards: [1] } }, "good replicas_copying"],
-  "a node of release 0.1.0 that has yet to get its vote back": [
-    {
-      cluster: () => ({ replication_factor: undefined }),
-      shard: () => ({ voters: ["n1", "n3"], learners: ["n2"] }),
-    },
-    "good replicas_copying no_redundancy",
-    /n2 waits for copies of shard 1/,
-  ],
   "a silent node": [{ unexamined: ["n3"] }, "good node_unexamined"],
   "a replica behind": [
     { local: () => ({ lag_entries: { n2: 1001, n3: 1000 } }) },

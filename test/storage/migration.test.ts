@@ -5,6 +5,7 @@ import { existsSync } from "node:fs";
 import { mkdir, readFile, realpath, rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { test, type TestContext } from "node:test";
+import { lowestServedLevel } from "../../cluster/feature-level.ts";
 import { NodeId } from "../../cluster/types.ts";
 import { DataDirectory } from "../../storage/directory/data-directory.ts";
 import { type Database, type KeyRange, pairsOf } from "../../storage/disk/database.ts";
@@ -61,11 +62,11 @@ for (const release of ["200dab47", "5aaf3e4c"]) {
   });
 }
 
-test("a migrated directory has a format that both releases refuse, at any feature level", async (context) => {
+test("a migrated directory has a format and a feature level that both releases refuse", async (context) => {
   const path = await oldDirectory(context, "200dab47");
   await contentsOf(path);
   const { format, featureLevel } = await identityOf(path);
-  assert.deepEqual({ format, featureLevel }, { format: 4, featureLevel: 1 });
+  assert.deepEqual({ format, featureLevel }, { format: 4, featureLevel: lowestServedLevel });
 });
 
 test("the migration does not copy the state", async (context) => {
