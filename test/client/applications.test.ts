@@ -5,7 +5,6 @@ import * as browser from "../../client/browser.ts";
 import { FlotillaClient } from "../../client/api/flotilla.ts";
 import { Flotilla, NotDoneError, type Entry, type View } from "../../client/index.ts";
 import { PrefixView } from "../../client/api/view.ts";
-import { clusterSeenBy } from "../support/cluster-view.ts";
 import { startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
 import { isFullRun, limits } from "../support/limits.ts";
@@ -40,9 +39,6 @@ test("The client in an application", async (context) => {
     context.after(() => connected.close());
     return connected;
   };
-  await eventually("feature level 4", limits.settleMs, async () => {
-    return (await clusterSeenBy(url)).feature_level >= 4 || null;
-  });
   const client = connect(url);
   for (const [name, run] of Object.entries({ ...json, ...views, ...interruptions })) {
     await context.test(name, { timeout: limits.jobMs }, (inner) =>

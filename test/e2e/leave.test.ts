@@ -22,14 +22,6 @@ async function ask<T>(method: string, url: string): Promise<T> {
   return JSON.parse(text) as T;
 }
 
-/** Waits until all nodes are known to run this release, so that the cluster accepts jobs. */
-async function hasJobs(url: string): Promise<void> {
-  await eventually("feature level 2", limits.settleMs, async () => {
-    const cluster = await ask<{ feature_level: number }>("GET", `${url}/v1/cluster`);
-    return cluster.feature_level >= 2 || null;
-  });
-}
-
 /** Waits until a node reports a finished job that `isIt` accepts. */
 async function ended(url: string, isIt: (job: JobView) => boolean): Promise<JobView> {
   const deadlineMs = performance.now() + limits.jobMs;
@@ -58,7 +50,6 @@ test("under load, a node of five is removed without a failed request, and a kill
     urls: () => cluster.nodes.filter((node) => !gone.has(node.id)).map((node) => node.url),
     pauseMs: 0,
   });
-  await hasJobs(url);
 
   const drain = await ask<JobView>("POST", `${url}/v1/nodes/n5/drain`);
   const drained = await ended(url, ({ job_id: id }) => id === drain.job_id);

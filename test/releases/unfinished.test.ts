@@ -3,13 +3,14 @@ import { join } from "node:path";
 import { test, type TestContext } from "node:test";
 import { flotillaWith, launchFlotilla, environmentIn } from "../support/command.ts";
 import { eventually } from "../support/eventually.ts";
-import { limits } from "../support/limits.ts";
+import { limits, notInGate } from "../support/limits.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import { root } from "../tiers.ts";
 import { readArchive, releasesWith, writeFiles } from "./archive.ts";
 import { stateOf } from "./backup.ts";
 import { Checkout } from "./checkout.ts";
 import { writerTo } from "./contents.ts";
+import { Trio } from "./killed.ts";
 import { keysOf, type Unfinished } from "./unfinished.ts";
 
 const checkout = new Checkout(root);
@@ -81,18 +82,25 @@ test("a standby of level 4 follows its target, and opens with the newest state",
   });
 });
 
-test("the export of each release is imported whole", async (context) => {
+async function importEachExport(context: TestContext, url: string): Promise<void> {
   const releases = releasesWith("export");
   assert.ok(releases.length > 0);
-  await checkout.run(await temporaryDirectory(context), async (url) => {
-    for (const release of releases) {
-      const { flotilla, state } = await unpacked(context, `${release}.export`);
-      await flotilla(url, "import", "export");
-      assert.deepEqual(await keysOf(url), state, release);
-      for (const prefix of ["e", "j", "k", "t"]) {
-        await writerTo(url, {})(`DELETE /v1/kv?prefix=${prefix}`);
-      }
-      assert.deepEqual(await keysOf(url), []);
+  for (const release of releases) {
+    const { flotilla, state } = await unpacked(context, `${release}.export`);
+    await flotilla(url, "import", "export");
+    assert.deepEqual(await keysOf(url), state, release);
+    for (const prefix of ["e", "j", "k", "t"]) {
+      await writerTo(url, {})(`DELETE /v1/kv?prefix=${prefix}`);
     }
-  });
+    assert.deepEqual(await keysOf(url), []);
+  }
+}
+
+test("the export of each release is imported whole", async (context) => {
+  await checkout.run(await temporaryDirectory(context), (url) => importEachExport(context, url));
+});
+
+test("the export of each release fills three nodes", notInGate, async (context) => {
+  await using trio = await Trio.onFreePorts(await temporaryDirectory(context));
+  await importEachExport(context, (await trio.serve(checkout))[0]);
 });

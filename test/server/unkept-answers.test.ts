@@ -109,7 +109,7 @@ describe("the retry of a request whose answer was too large to be kept", () => {
   });
 
   test("reports at least that the request was applied, and must not be sent again", async () => {
-    // At the feature level of the previous release, shards keep no part of a large answer.
+    // An answer that was stored at feature level 1 has no part of a large value.
     const old = await startServer();
     old.service.featureLevel = firstFeatureLevel;
     const request = {

@@ -2,7 +2,6 @@ import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
 import { Flotilla } from "../../../client/index.ts";
 import type { OpenTransaction } from "../../../client/index.ts";
-import { clusterSeenBy } from "../../support/cluster-view.ts";
 import { startCluster } from "../../support/cluster.ts";
 import { eventually } from "../../support/eventually.ts";
 import { limits } from "../../support/limits.ts";
@@ -20,9 +19,6 @@ test("Transactions over shards", async (context) => {
   const { urls } = await startCluster(context, { nodes: 1, replicationFactor: 1 });
   const [url = ""] = urls;
   const client = connect(context, url);
-  await eventually("feature level 3", limits.settleMs, async () => {
-    return (await clusterSeenBy(url)).feature_level >= 3 || null;
-  });
   for (const [name, run] of Object.entries({ ...conflicts, ...commits, ...others })) {
     await context.test(name, (inner) => run({ context: inner, client, url }));
   }
