@@ -61,7 +61,7 @@ export function foundingMap(options: FoundingSettings): MapResult {
 /**
  * Returns the number of voters of the meta shard in a new cluster. It is odd from three nodes on,
  * because a fourth voter tolerates no more failures. But at feature level 1, it may be even,
- * because all nodes must compute the same map as the previous release.
+ * because a stored log entry must lead to the same map whenever it is applied.
  */
 function metaVoterCount(map: ClusterMap): number {
   const count = Math.min(map.nodes.length, metaVotersWanted(map));

@@ -286,7 +286,7 @@ export interface StandbyProgress {
   readonly revision?: number;
   /** The stamp of the segment `applying`. */
   readonly stamp?: string;
-  /** Present while the source lacks changes that the standby has. Needs the same feature. */
+  /** Present while the source lacks changes that the standby has. */
   readonly hasDiverged?: true;
   /** The moment of the segment `applied`, and the time of the replicator's last request. */
   readonly pointMs: number;

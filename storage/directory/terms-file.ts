@@ -11,7 +11,7 @@ const pauseMs = 100;
 
 /**
  * Keeps the file `terms`, with one line for each replica. A missing line only weakens a check, so
- * damage and failed writes are ignored. Releases up to 0.5.0 leave the file alone.
+ * damage and failed writes are ignored.
  */
 export class TermsFile implements TermStore {
   readonly #path: string;

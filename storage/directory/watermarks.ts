@@ -47,10 +47,7 @@ export interface Watermarks {
 const pauseMs = 100;
 const writesPerSync = 10;
 
-/**
- * Keeps the files `starts` and `seen`. Releases up to 0.4.0 leave both files alone, and 0.5.0 keeps
- * the fields that it does not know.
- */
+/** Keeps the files `starts` and `seen`. A directory may lack them. */
 export class WatermarkFiles implements Watermarks {
   readonly starts: StartHistory | null;
   readonly seen: Map<NodeId, Watermark>;

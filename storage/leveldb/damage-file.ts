@@ -30,10 +30,7 @@ export interface CopiedRange extends KeyRange {
   readonly table?: number;
 }
 
-/**
- * The file `damaged/keys`: a checksum, and a line for each range. Release 0.4.0 ignores the mark on
- * copied ranges. So it repairs their replicas too, or refuses to start.
- */
+/** The file `damaged/keys`: a checksum, and a line for each range. */
 export interface DamageFile {
   /** Ranges whose replicas must be quarantined. */
   readonly keys: readonly KeyRange[];

@@ -30,8 +30,8 @@ interface Group<W> {
 
 /**
  * Runs independent writes at the same time, and calls `onAnswer` for each. The small writes of a
- * shard become one command if the cluster has the feature. If one client sends many writes, they
- * wait for each other; see `Account.batchWrites`. The node must be ready.
+ * shard become one command. If one client sends many writes, they wait for each other; see
+ * `Account.batchWrites`. The node must be ready.
  */
 export async function executeAll<W extends IndependentWrite>(
   gatekeeper: Gatekeeper,

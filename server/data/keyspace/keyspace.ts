@@ -81,9 +81,9 @@ type SnapshotRequest = ScanRequest & { readonly tag?: string };
 const selectorsMax = 100;
 
 /**
- * The only entrance to keys and locks, for every protocol. It checks sizes, features,
- * shards and rights, and finds the shards itself. Its methods throw a `ServiceError`, which says
- * whether the operation may have been applied.
+ * The only entrance to keys and locks, for every protocol. It checks sizes, shards and rights, and
+ * finds the shards itself. Its methods throw a `ServiceError`, which says whether the operation may
+ * have been applied.
  */
 export class Keyspace {
   readonly limits: SizeLimits;
