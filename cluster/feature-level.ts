@@ -22,15 +22,6 @@ export const newestFeatureLevel: FeatureLevel = 9;
 
 /** The features that nodes use only when the cluster has this level. */
 export const featureLevels = {
-  // Only the command asks for the features up to level 8.
-  jobs: 2,
-  backups: 3,
-  standby_steps: 5,
-  long_deletions: 6,
-  restarted_loads: 6,
-  standby_descent: 6,
-  moved_locks: 7,
-  drills: 8,
   /** A replica tells another node whether the keys of a scan have changed since a position. */
   unchanged_scans: 9,
 } as const;

@@ -140,20 +140,6 @@ export function badRequest(message: string): NotDoneError {
   return new NotDoneError({ code: "bad_request", message, status: 400 });
 }
 
-/** Returns the error for a call that needs nodes of a later release. */
-export function upgradePending(message: string, cause?: unknown): NotDoneError {
-  return new NotDoneError({ code: "upgrade_pending", message, cause });
-}
-
-/**
- * Returns whether a node has answered 404 because its release lacks the route. `ownCode` is the
- * route's own 404. One without an error document comes from a proxy.
- */
-export function lacksRoute(error: unknown, ownCode?: string): boolean {
-  const isNotFound = error instanceof FlotillaError && error.status === 404;
-  return isNotFound && error.code !== "bad_answer" && error.code !== ownCode;
-}
-
 /** Errors that tell something about one node, but not why the cluster cannot serve the request. */
 const nodeCodes = new Set(["starting", "shutting_down"]);
 

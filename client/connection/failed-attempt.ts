@@ -21,8 +21,6 @@ const reportedCodes: readonly unknown[] = [
   // The program decides whether to ask again.
   "locked",
   "queue_empty",
-  // An operator must free disk space first. Nodes of release 0.2.0 call this retryable.
-  "disk_full",
 ];
 
 /** Statuses of a proxy that depend on the request, and say that it has not passed it on. */

@@ -21,11 +21,12 @@ const continuousSchema = Type.Object(
     point_at: Type.Nullable(Type.Time(), "The newest moment whose state can be restored."),
     age_ms: Type.Integer("The age of the last such moment, or of this node."),
     waiting: Type.Nullable(Type.String(), "Why that moment does not advance."),
-    branch_number: Type.Later(
-      Type.Nullable(Type.Integer(), "The branch of its history that the cluster writes."),
+    branch_number: Type.Nullable(
+      Type.Integer(),
+      "The branch of its history that the cluster writes.",
     ),
-    promoted_standby_id: Type.Later(
-      Type.Nullable(Type.String("A standby whose promotion has not closed this cluster.")),
+    promoted_standby_id: Type.Nullable(
+      Type.String("A standby whose promotion has not closed this cluster."),
     ),
   },
   "Continuous backup. Absent if it is off.",
@@ -36,7 +37,7 @@ const periodsSchema = Type.Object(
     periods: Type.Array(
       Type.Object({
         cluster_id: Type.String(),
-        history: Type.Later(Type.String("Names its cluster and branch in `--cluster`.")),
+        history: Type.String("Names its cluster and branch in `--cluster`."),
         from: Type.Time("The start of the period."),
         until: Type.Time("The end of the period."),
         target: Type.String("The folder of its segments."),

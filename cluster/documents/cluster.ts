@@ -28,7 +28,7 @@ export const nodeSchema = Type.Object({
   http_address: Type.String(),
   peer_address: Type.String(),
   zone: Type.String(),
-  machine: Type.Later(Type.String("The id of the node, unless it has `--machine`.")),
+  machine: Type.String("The id of the node, unless it has `--machine`."),
   state: Type.String("active, draining or dead. Replicas leave nodes that are draining or dead."),
   role: Type.String("voter, or reader: a node that receives every shard and never votes."),
   is_connected: Type.Boolean(),
@@ -53,7 +53,7 @@ const replicaSchema = Type.Object({
   revision: revisionSchema,
   digest: Type.String("Equal on all replicas at one index."),
   lag_entries: Type.Record(Type.Integer()),
-  lag_bytes: Type.Later(Type.Record(Type.Nullable(Type.Integer()))),
+  lag_bytes: Type.Record(Type.Nullable(Type.Integer())),
   used_bytes: Type.Optional(Type.Integer("Of a namespace.")),
   quota_bytes: Type.Optional(Type.Integer("Of a namespace.")),
   is_loading: Type.Optional(Type.Boolean("A restore or an import fills the namespace.")),
@@ -83,18 +83,17 @@ export const clusterSchema = Type.Object({
   is_shared_port: Type.Optional(
     Type.Boolean("Present if other nodes answer at this address, too."),
   ),
-  flotilla_version: Type.Later(Type.String("The release that this node runs.")),
+  flotilla_version: Type.String("The release that this node runs."),
   epoch: epochSchema,
   feature_level: Type.Integer("Feature level that every node supports; see docs/upgrade.md."),
-  replication_factor: Type.Later(Type.Integer("Voters that each shard should have.")),
-  leader_zones: Type.Later(
-    Type.Array(Type.String(), "The zones in which leaders should be, the most preferred first."),
+  replication_factor: Type.Integer("Voters that each shard should have."),
+  leader_zones: Type.Array(
+    Type.String(),
+    "The zones in which leaders should be, the most preferred first.",
   ),
-  recommendation: Type.Later(
-    Type.Nullable(
-      Type.Object({ add: Type.Integer(), detail: Type.String(), command: Type.String() }),
-      "The advice to add shards, with its reason and its command.",
-    ),
+  recommendation: Type.Nullable(
+    Type.Object({ add: Type.Integer(), detail: Type.String(), command: Type.String() }),
+    "The advice to add shards, with its reason and its command.",
   ),
   restoring_backup_id: Type.Optional(
     Type.String(
@@ -160,7 +159,7 @@ const workSchema = Type.Object({
 });
 
 const loadSchema = Type.Object({
-  flotilla_version: Type.Optional(Type.String("The release that the node runs.")),
+  flotilla_version: Type.String("The release that the node runs."),
   uptime_ms: Type.Number(),
   event_loop_busy_ms: Type.Number(
     "Busy time of the event loop. If it grows as fast as uptime_ms, the node is saturated.",
@@ -168,11 +167,9 @@ const loadSchema = Type.Object({
   processor_ms: Type.Number("Processor time of all threads."),
   machine_idle_ms: Type.Number("Idle time of all processors of the node's machine."),
   machine_processors: Type.Integer(),
-  majority_ms: Type.Later(
-    Type.Nullable(
-      Type.Number(),
-      "Round trip to a majority of voters, in the node's slowest shard.",
-    ),
+  majority_ms: Type.Nullable(
+    Type.Number(),
+    "Round trip to a majority of voters, in the node's slowest shard.",
   ),
   memory_bytes: Type.Integer("The memory that --memory-budget limits. Mapped files do not count."),
   disk: Type.Nullable(
@@ -185,7 +182,7 @@ const loadSchema = Type.Object({
   ),
   reads: workSchema,
   writes: workSchema,
-  failed: Type.Optional(workSchema),
+  failed: workSchema,
 });
 
 /** The answer to GET /v1/nodes. */
@@ -204,7 +201,7 @@ const intervalSchema = Type.Object({
   duration_ms: Type.Number(),
   reads: workSchema,
   writes: workSchema,
-  failed: Type.Optional(workSchema),
+  failed: workSchema,
 });
 
 /** The answer to GET /v1/nodes/history. */

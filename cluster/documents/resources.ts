@@ -96,8 +96,8 @@ export const userSchema = Type.Object(
         expires_at: nullableText,
       }),
     ),
-    logins: Type.Optional(Type.Array(loginSchema)),
-    limit: Type.Optional(Type.Nullable(Type.Object(limitProperties), "Null without a limit.")),
+    logins: Type.Array(loginSchema),
+    limit: Type.Nullable(Type.Object(limitProperties), "Null without a limit."),
   },
   { title: "User" },
 );

@@ -35,7 +35,7 @@ export type CounterText = string & { readonly "~counter"?: true };
 type Options = string | Readonly<Record<string, unknown>>;
 
 /** Marks of a schema. As symbols, they do not appear in its JSON. */
-const marks = { optional: Symbol(), later: Symbol(), time: Symbol() } as const;
+const marks = { optional: Symbol(), time: Symbol() } as const;
 
 /** Builds JSON Schemas. */
 export const Type = {
@@ -78,10 +78,6 @@ export const Type = {
   /** Marks a member of an `Object`. */
   Optional: <Json>(member: Schema<Json>): OptionalSchema<Json> =>
     typed({ ...member, [marks.optional]: true }),
-
-  /** Marks a member that this release always sends, but an earlier one does not. */
-  Later: <Json>(member: Schema<Json>): OptionalSchema<Json> =>
-    typed({ ...member, [marks.later]: true }),
 
   /** An object with the members of another one, which are all optional. */
   Partial: <Of extends Properties>(
@@ -133,7 +129,7 @@ type Camel<Name> = Name extends `${infer First}_${infer Rest}`
   : Name;
 
 /**
- * Reads the answer of a node of any release. Unknown members are left out. A required member that
+ * Reads the answer of a node. Unknown members are left out. A required member that
  * is missing becomes null if it may be, and otherwise empty, 0 or false.
  */
 export function resultOf<Of extends Schema>(schema: Of, json: unknown): CamelCased<Of> {
@@ -172,7 +168,7 @@ function convert(shape: Shape, value: unknown, isReading: boolean): unknown {
     const converted: Record<string, unknown> = {};
     for (const [name, member] of Object.entries(properties)) {
       const [from, to] = isReading ? [name, camelOf(name)] : [camelOf(name), name];
-      if (given[from] !== undefined || !(marks.optional in member || marks.later in member)) {
+      if (given[from] !== undefined || !(marks.optional in member)) {
         converted[to] = convert(member, given[from], isReading);
       }
     }

@@ -1,6 +1,5 @@
 import type { clusterSchema } from "../documents/cluster.ts";
 import type { Static } from "../documents/schema.ts";
-import { firstFeatureLevel } from "../feature-level.ts";
 
 /** The answer to GET /v1/cluster. */
 export type ClusterBody = Static<typeof clusterSchema>;
@@ -17,14 +16,12 @@ export type ShardBody = ClusterBody["shards"][number];
 /** A replica in that answer. Only that of a namespace has the optional members. */
 export type ReplicaBody = NonNullable<ShardBody["local"]>;
 
-const anyCluster = { cluster_id: "", node_id: "", epoch: "", feature_level: firstFeatureLevel };
-const anyNode = { node_id: "", http_address: "", zone: "", role: "voter", feature_level: null };
-const anyShard = { leader: null, voters: [], learners: [], empty_voters: [], local: null };
-
-/** Reads the answer of a node of any release. Members that it lacks get their defaults. */
+/** Reads that answer. Any other JSON, as from a proxy, gives a node that knows no cluster. */
 export function clusterBodyOf(document: Readonly<Record<string, unknown>>): ClusterBody {
-  const filled = (list: unknown, defaults: object) =>
-    Array.isArray(list) ? list.map((each) => ({ ...defaults, ...each })) : [];
-  const nodes = filled(document["nodes"], anyNode);
-  return { ...anyCluster, ...document, nodes, shards: filled(document["shards"], anyShard) };
+  const listOf = (list: unknown) => (Array.isArray(list) ? list : []);
+  const lists: Partial<ClusterBody> = {
+    nodes: listOf(document["nodes"]),
+    shards: listOf(document["shards"]),
+  };
+  return { cluster_id: "", node_id: "", epoch: "", ...document, ...lists } as ClusterBody;
 }

@@ -1,4 +1,3 @@
-import { type Feature, featureLevels, newestFeatureLevel } from "../feature-level.ts";
 import type { Halt } from "../halt.ts";
 import type { ClusterBody, StandbyBody } from "./cluster-body.ts";
 
@@ -57,7 +56,7 @@ export interface ReportedLoad {
   readonly neededBytes?: number;
   readonly reads: number;
   readonly writes: number;
-  readonly failed?: number;
+  readonly failed: number;
 }
 
 /** The size and the state of a namespace. */
@@ -214,14 +213,6 @@ export interface HealthEvidence {
   readonly absentFounders?: readonly string[];
   /** Null if no node tells it. */
   readonly backups: BackupState | null;
-}
-
-/** Returns whether the feature level of the cluster allows a feature. */
-export function supports(
-  { featureLevel = newestFeatureLevel }: ClusterState,
-  feature: Feature,
-): boolean {
-  return featureLevel >= featureLevels[feature];
 }
 
 /** Returns whether a drain has ended. Like every member, the node still follows the meta shard. */

@@ -277,6 +277,6 @@ function loadOf(
     // The last bucket counts all operations.
     reads: load.reads.latencyBuckets.at(-1) ?? 0,
     writes: load.writes.latencyBuckets.at(-1) ?? 0,
-    ...(load.failed && { failed: load.failed.latencyBuckets.at(-1) ?? 0 }),
+    failed: load.failed.latencyBuckets.at(-1) ?? 0,
   };
 }

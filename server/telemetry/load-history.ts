@@ -37,13 +37,13 @@ interface ReceivedIntervals {
   readonly intervals: readonly LoadInterval[] | null;
 }
 
-const { number, object, optional } = shape;
+const { number, object } = shape;
 const isInterval = object({
   ageMs: number,
   durationMs: number,
   reads: isWork,
   writes: isWork,
-  failed: optional(isWork),
+  failed: isWork,
 });
 
 const historyCall: PeerCall<Uint8Array, readonly LoadInterval[]> = {
@@ -125,7 +125,7 @@ export class LoadHistory {
           durationMs: Math.round(end.atMs - start.atMs),
           reads: workWithout(end.reads, start.reads),
           writes: workWithout(end.writes, start.writes),
-          ...(start.failed && end.failed && { failed: workWithout(end.failed, start.failed) }),
+          failed: workWithout(end.failed, start.failed),
         };
       })
       .filter(({ ageMs, durationMs: ms }) => ageMs < keptMs && ms > 0 && ms <= intervalMsMax);

@@ -99,7 +99,6 @@ test("the check before an import names each limit, and the way out", () => {
   needs.add(key(-1));
   needs.checkQuota("shop", 2_000_100);
   assert.throws(() => needs.checkQuota("shop", 2_000_099), /create shop --quota 4MiB/);
-  assert.throws(() => needs.add(key(-2, 10n)), /10000 keys.*\n.*lease revoke 000000000000000a/);
   assert.throws(() => needs.add({ ...key(1), key: Buffer.alloc(8193) }), /has 8193 bytes/);
   assert.throws(() => needs.add({ ...key(1), value: Buffer.alloc(2 ** 21) }), /with its value/);
   assert.throws(() => needs.checkLeases(200_001), /accepts 200000/);

@@ -24,13 +24,15 @@ async function start(
       ...{ cluster_id: "c", node_id: "n1", epoch: "1", feature_level: level },
       nodes: nodes.map((node, at) => ({
         ...{ node_id: `n${at + 1}`, http_address: address, state: "active", is_connected: true },
-        ...{ feature_level: newestFeatureLevel, ...node },
+        ...{ zone: "", role: "voter", feature_level: newestFeatureLevel, ...node },
       })),
       shards: [0, 1].map((shard) => ({
         shard,
         leader: "n1",
         voters,
-        learners: learners[shard],
+        learners: learners[shard] ?? [],
+        empty_voters: [],
+        local: null,
         ...(shard === 1 && { namespace: "app" }),
       })),
     };
@@ -53,17 +55,9 @@ async function start(
   };
 }
 
-test("status and doctor name the nodes that hold back an upgrade, and advise no backup", async (context) => {
-  const run = await start(context, 2, [{}, { feature_level: 2 }, { feature_level: 2 }]);
-  for (const output of [await run("status"), await run("doctor")]) {
-    assert.match(output, /held back by n2 \(level 2\), n3 \(level 2\)\..*exit 0$/s);
-    assert.doesNotMatch(output, /flotilla backup|--backup-target/);
-  }
-});
-
-test("compact says that an old node needs an upgrade", async (context) => {
-  const run = await start(context, 2, [{ feature_level: 2 }, {}, {}]);
-  assert.match(await run("compact", "n1"), /n1 was not compacted: .*upgrade the node\nexit 1$/);
+test("status names the nodes as unexamined if none gives a verdict", async (context) => {
+  const run = await start(context, newestFeatureLevel, [{}, {}, {}]);
+  assert.match(await run("status"), /n1 is connected.*\[node_unexamined\]/s);
 });
 
 test("transfer takes the name of a namespace, and --quota names its units", async (context) => {
@@ -85,7 +79,7 @@ test("status tells drained nodes from draining ones, also when they are stopped"
   const output = await run("status");
   assert.match(output, /n6 is drained and not reachable.*n4 is drained and may be stopped/s);
   assert.match(output, /^n4\s+drained\s+\S+\s+0\s+0\s.*^n5\s+draining\s.*^n6\s+down, drained\s/ms);
-  assert.match(output, /flotilla backup TARGET.*exit 1$/s);
+  assert.match(output, /exit 1$/);
   assert.doesNotMatch(await run("status", "-o", "json"), /"state": ?"drained"/);
   assert.match(await run("doctor"), /n6 is drained.*n4 is drained.*n5 takes no new replicas/s);
 });

@@ -1,4 +1,4 @@
-// Each way in which a job is read and written back keeps its delay, on new and on older clusters.
+// Each way in which a job is read and written back keeps its delay.
 import assert from "node:assert/strict";
 import { Readable } from "node:stream";
 import { test } from "node:test";
@@ -30,7 +30,7 @@ const ofClient: Record<string, Way> = {
   touch: (client, { key }) => client.append(key, "new").then(() => client.touch(key, "30d")),
 };
 
-/** Requests that say nothing about a delay, as curl, the dashboard and older clients send them. */
+/** Requests as other programs send them. */
 const ofOthers: Record<string, Way> = {
   "If-Match": (_, { key, revision }, url) =>
     fetch(`${url}/v1/kv/${key}?ttl=keep`, {
@@ -54,51 +54,34 @@ const ending: Record<string, Way> = {
   "update with no delay": (client, { key }) => client.update(key, () => value, { delay: 0 }),
 };
 
-for (const featureLevel of [6, 7]) {
-  test(`a delay at level ${featureLevel}`, async (context) => {
-    const service = Object.assign(await MemoryService.create(), { featureLevel });
-    const server = await startServer({}, { service });
-    context.after(() => server.close());
-    const { url } = await server.listen();
-    const at = new Date(Date.now() + 7_200_000);
-    const starts =
-      featureLevel === 7 ? [{ delay: "2h" } as const, { at }] : [{ delay: "2h" } as const];
-    const keeping = featureLevel === 7 ? { ...ofClient, ...ofOthers } : ofClient;
-    await context.test("a key with a name of its own needs no further request", async (own) => {
+test("a delay", async (context) => {
+  const service = await MemoryService.create();
+  const server = await startServer({}, { service });
+  context.after(() => server.close());
+  const { url } = await server.listen();
+  const at = new Date(Date.now() + 7_200_000);
+  const starts = [{ delay: "2h" } as const, { at }];
+  await context.test("a time to live that ends first is refused", async () => {
+    await using client = new Flotilla({ endpoints: url });
+    const key = await client.enqueue("{q}/", "old", { delay: "2h" });
+    await assert.rejects(
+      client.update(key, () => value, { ttl: "1h" }),
+      { code: "expires_first" },
+    );
+  });
+  for (const [name, way] of Object.entries({ ...ofClient, ...ofOthers, ...ending })) {
+    await context.test(`${name in ending ? "ends with" : "survives"} ${name}`, async () => {
       await using client = new Flotilla({ endpoints: url });
-      const lists = own.mock.method(server.keyspace, "scan").mock;
-      for (const [name, way] of Object.entries(ofClient)) {
-        await client.put("{q}named/1", { text: "old" }, { delay: "2h" });
-        lists.resetCalls();
-        await way(client, (await client.get("{q}named/1")) ?? assert.fail(), url);
-        assert.equal(lists.callCount(), 0, name);
-        assert.ok(featureLevel < 7 || (await client.queue("{q}named/")).delayed === 1, name);
+      for (const start of starts) {
+        await client.deletePrefix("{q}/");
+        const key = await client.enqueue("{q}/", { text: "old" }, start);
+        service.advance(3_600_000);
+        await way(client, (await client.get(key)) ?? assert.fail(), url);
+        assert.match((await client.get(key))?.text() ?? "", /new/);
+        const [job] = await Array.fromAsync(client.jobs("{q}/"));
+        const expected = name in ending ? [0, undefined] : "at" in start ? [2, at] : [1, undefined];
+        assert.deepEqual([Math.round((job?.delayMs ?? 0) / 3_600_000), job?.at], expected);
       }
     });
-    await context.test("a time to live that ends first is refused", async () => {
-      await using client = new Flotilla({ endpoints: url });
-      const key = await client.enqueue("{q}/", "old", { delay: "2h" });
-      const code = featureLevel === 7 ? "expires_first" : "bad_request";
-      await assert.rejects(
-        client.update(key, () => value, { ttl: "1h" }),
-        { code },
-      );
-    });
-    for (const [name, way] of Object.entries({ ...keeping, ...ending })) {
-      await context.test(`${name in ending ? "ends with" : "survives"} ${name}`, async () => {
-        await using client = new Flotilla({ endpoints: url });
-        for (const start of starts) {
-          await client.deletePrefix("{q}/");
-          const key = await client.enqueue("{q}/", { text: "old" }, start);
-          service.advance(3_600_000);
-          await way(client, (await client.get(key)) ?? assert.fail(), url);
-          assert.match((await client.get(key))?.text() ?? "", /new/);
-          const [job] = await Array.fromAsync(client.jobs("{q}/"));
-          const expected =
-            name in ending ? [0, undefined] : "at" in start ? [2, at] : [1, undefined];
-          assert.deepEqual([Math.round((job?.delayMs ?? 0) / 3_600_000), job?.at], expected);
-        }
-      });
-    }
-  });
-}
+  }
+});

@@ -52,11 +52,3 @@ test("calls on a prefix are applied once for a key of the program", async (conte
     assert.deepEqual(await keys("d/"), ["d/5"]);
   });
 });
-
-test("enqueue with a key of the program adds no job to release 0.4.0", async (context) => {
-  const { url, keys } = await startScriptedNode(context, refuses(405, "method_not_allowed"));
-  await using client = new Flotilla({ endpoints: url });
-  const adding = client.enqueue("q/", "job", { idempotencyKey: "order-17" });
-  await assert.rejects(adding, { code: "upgrade_pending", applied: "no" });
-  assert.equal(keys.length, 1);
-});

@@ -51,11 +51,10 @@ describe("the dashboard's connections", needsBrowser, () => {
       await see(page, "open one node directly");
     });
 
-    await scene("events count once on another node, also of 0.3.0", "", async (page) => {
+    await scene("events count once on another node", "", async (page) => {
       const at = new Date().toISOString();
       let node = "n1";
-      await page.route("**/v1/events?*", (route) => route.fulfill({ status: 400, json: {} }));
-      await page.route("**/v1/events", (route) => {
+      await page.route("**/v1/events?*", (route) => {
         const body = [
           { kind: "node_started", detail: `${node} is here`, at },
           { kind: "prefix_deleted", detail: "ann has deleted 4 keys", at },

@@ -25,6 +25,7 @@ function madeUpHour() {
       duration_ms: 10_000,
       reads: work(3000),
       writes: work(1000),
+      failed: work(0),
     }));
   const nodes = [intervals(360), intervals(120), null];
   return {

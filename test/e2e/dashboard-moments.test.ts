@@ -227,7 +227,7 @@ describe("the dashboard's backups, locks, queues and users", needsBrowser, () =>
       await page.context().close();
     });
 
-    await context.test("a week that a node of 0.3.0 lists has an axis in local time", async () => {
+    await context.test("a week has an axis in local time", async () => {
       const { page, complaints } = await open(url);
       const session = await page.context().newCDPSession(page);
       await session.send("Emulation.setTimezoneOverride", { timezoneId: "Europe/Berlin" });
@@ -437,8 +437,18 @@ function weekOf(cluster_id: string) {
     ...{ key_count: 1000 * day, size_bytes: 2 ** 20 * day },
   }));
   const periods = [
-    { cluster_id, from: "2026-10-22T04:00:00.412Z", until: "2026-10-27T10:10:20.118Z" },
-    { cluster_id, from: "2026-10-27T14:25:31.530Z", until: "2026-10-28T09:59:55.204Z" },
+    {
+      cluster_id,
+      history: cluster_id,
+      from: "2026-10-22T04:00:00.412Z",
+      until: "2026-10-27T10:10:20.118Z",
+    },
+    {
+      cluster_id,
+      history: cluster_id,
+      from: "2026-10-27T14:25:31.530Z",
+      until: "2026-10-28T09:59:55.204Z",
+    },
   ];
   return { target, backups, suggested: [], continuous: { periods, problems: [] } };
 }

@@ -2,7 +2,6 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
 import { newestFeatureLevel } from "../../cluster/feature-level.ts";
-import { factsOf } from "../../client/cli/health/earlier-releases.ts";
 import { rules } from "../../cluster/health/findings.ts";
 import type { FindingRule } from "../../cluster/health/rule.ts";
 import type { HealthEvidence, NodeFacts } from "../../cluster/health/evidence.ts";
@@ -18,6 +17,16 @@ import {
 import { recoveryJump } from "../../cluster/types.ts";
 import { isReport } from "../../server/telemetry/findings/examiner.ts";
 
+const plainFacts = {
+  release: "",
+  certificateMs: null,
+  damagedReplicas: 0,
+  damagedFiles: 0,
+  digestMismatches: 0,
+  slowSyncMs: 0,
+  incompleteShards: [],
+  splitFrom: [],
+};
 const five = ["n1", "n2", "n3", "n4", "n5"];
 const three = five.slice(0, 3);
 const four = five.slice(0, 4);
@@ -68,8 +77,8 @@ function verdictIn(scene: Scene) {
     ...{ reconfigurations: [], backups: null, unexamined: [], ...scene },
     state: withLoads(state, loadsOf({ nodes: loads })),
     facts: new Map([
-      ["n1", factsOf("")],
-      ["n2", { ...factsOf(""), ...scene.facts }],
+      ["n1", plainFacts],
+      ["n2", { ...plainFacts, ...scene.facts }],
     ]),
   });
 }
@@ -439,7 +448,7 @@ const cases: Record<string, [Scene, string, RegExp?, RegExp?]> = {
     "healthy",
   ],
   "a certificate near its end": [
-    { facts: factsOf('flotilla_certificate_remaining_seconds{use="nodes"} 7200') },
+    { facts: { certificateMs: 7_200_000 } },
     "healthy certificate_expiring",
     /n2 expires in 2 h/,
   ],
@@ -458,38 +467,32 @@ const cases: Record<string, [Scene, string, RegExp?, RegExp?]> = {
   "lost audit lines": [{ facts: { lostAuditLines: 3 } }, "healthy audit_lines_lost", /n2 .*\(3\)/],
   damage: [
     {
-      facts: factsOf(
-        'flotilla_storage_damaged_files 1\nflotilla_storage_damaged_replicas_total 2\nflotilla_digest_mismatches_total{shard="1"} 1',
-      ),
+      facts: { damagedFiles: 1, damagedReplicas: 2, digestMismatches: 1 },
     },
     "warning repair_blocked replicas_differed disk_damaged",
     /only copy, no repair will come.*damaged-disks/,
   ],
   "wrong rows": [
-    { facts: { ...factsOf(""), wrongReplicas: [{ shard: 3, difference: "0123456789abcdef" }] } },
+    { facts: { wrongReplicas: [{ shard: 3, difference: "0123456789abcdef" }] } },
     "warning wrong_rows",
     /shard 3 on n2.*--accept-wrong-rows 0123456789abcdef/s,
   ],
   "a halted replica": [
-    { facts: { ...factsOf(""), haltedReplicas: [{ ...halt, haltsShard: false }] } },
+    { facts: { haltedReplicas: [{ ...halt, haltsShard: false }] } },
     "warning replica_halted",
     /shard 1 on n2 has halted at entry 57 \(increment\), which throws "TypeError: a bug"/,
   ],
   "a halted shard": [
-    { facts: { ...factsOf(""), haltedReplicas: [{ ...halt, haltsShard: true }] } },
+    { facts: { haltedReplicas: [{ ...halt, haltsShard: true }] } },
     "bad shard_halted",
     /shard 1 has halted at entry 57 \(increment\).*flotilla recover plan/s,
   ],
   "periodic work that throws": [
-    { facts: { ...factsOf(""), dueFailures: [{ shard: 1, error: "TypeError" }] } },
+    { facts: { dueFailures: [{ shard: 1, error: "TypeError" }] } },
     "warning periodic_work_failing",
     /periodic work of shard 1 throws a TypeError on n2/,
   ],
-  "two releases": [
-    { facts: factsOf('flotilla_build_info{version="9",commit="c",node_version="v"} 1') },
-    "healthy upgrade_unfinished",
-    /n2 \(9 c\)/,
-  ],
+  "two releases": [{ facts: { release: "9 c" } }, "healthy upgrade_unfinished", /n2 \(9 c\)/],
   "too few shards": [
     { cluster: () => ({ recommendation: { add: 1, detail: "Large.", command: "c" } }) },
     "healthy shards_recommended",
@@ -602,7 +605,7 @@ test("the view of a node with bad links counts last, although it reaches as many
 });
 
 test("a malformed report of another node does not count", () => {
-  const facts = factsOf("");
+  const facts = plainFacts;
   assert.ok(isReport({ view: {}, facts }));
   for (const name of Object.keys(facts)) {
     assert.equal(isReport({ view: {}, facts: { ...facts, [name]: [{}] } }), false, name);

@@ -84,14 +84,14 @@ test("the chart knows the variables that nodes know", async () => {
 test("each section of the values is refused by its name if it is empty", { skip }, async () => {
   const values = parse(await readFile(join(chart, "values.yaml"), "utf8")) as object;
   const sections = Object.entries(values).filter(([, value]) => typeof value === "object");
-  // The values of earlier releases lack these sections, so their absence means their defaults.
+  // The values of --reuse-values can lack these sections, so their absence means their defaults.
   const optional = ["serviceAccount", "standby", "login"];
   for (const [name] of sections.filter(([each]) => !optional.includes(each))) {
     await assert.rejects(render("", `--set=${name}=null`), new RegExp(`\`${name}:\` is empty`));
   }
 });
 
-test("values that 0.3.0 lacks may be absent, as with --reuse-values", { skip }, async (t) => {
+test("newer values may be absent, as with --reuse-values", { skip }, async (t) => {
   const copy = await temporaryDirectory(t);
   await cp(chart, copy, { recursive: true });
   const values = parse(await readFile(join(chart, "values.yaml"), "utf8"));

@@ -37,7 +37,11 @@ function network() {
       members: () => [n1, n2, silent, absent],
       isConnected: (node: NodeId) => node !== absent,
       clock: () => time.nowMs + (nodeId === n2 ? 86_400_000 : 0),
-      work: () => ({ reads: { buckets: [time.nowMs / 1000] }, writes: { buckets: [0] } }),
+      work: () => ({
+        reads: { buckets: [time.nowMs / 1000] },
+        writes: { buckets: [0] },
+        failed: { buckets: [0] },
+      }),
     };
   };
   return { time, asked, partsOf };
@@ -56,7 +60,7 @@ test("nodes keep one hour without any traffic, and tell it by its age", async ()
   assert.deepEqual([history.get(silent), history.get(absent)], [null, null]);
   assert.deepEqual(history.get(n2), history.get(n1));
   assert.equal(history.get(n2)?.length, 360);
-  const work = { reads: { buckets: [10] }, writes: { buckets: [0] } };
+  const work = { reads: { buckets: [10] }, writes: { buckets: [0] }, failed: { buckets: [0] } };
   const last = { ageMs: 1000, durationMs: 10_000, ...work };
   assert.deepEqual(history.get(n2)?.at(-1), last, "the wait for the silent node adds to the age");
 });
@@ -77,7 +81,11 @@ test("a node has no interval for the time in which it was paused", async () => {
 test("GET /v1/nodes/history has the intervals of each node, or null", async (context) => {
   const server = await startServer();
   context.after(() => server.close());
-  const work = { reads: { latency_buckets: [1] }, writes: { latency_buckets: [2] } };
+  const work = {
+    reads: { latency_buckets: [1] },
+    writes: { latency_buckets: [2] },
+    failed: { latency_buckets: [0] },
+  };
   assert.deepEqual((await server.request({ url: "/v1/nodes/history" })).json().nodes, [
     { node_id: "n1", intervals: [{ age_ms: 0, duration_ms: 10_000, ...work }] },
     { node_id: "n2", intervals: null },

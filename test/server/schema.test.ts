@@ -39,7 +39,7 @@ const sample = Type.Object({
   is_empty: Type.Boolean(),
   arc_moves: Type.Array(Type.Object({ to_shard: Type.Integer() })),
   lag_entries: Type.Optional(Type.Record(Type.Integer())),
-  branch_number: Type.Later(Type.Integer()),
+  branch_number: Type.Optional(Type.Integer()),
 });
 
 test("a document becomes a result and back, without the members of later releases", () => {
@@ -66,7 +66,7 @@ test("a document becomes a result and back, without the members of later release
   assert.equal(JSON.stringify(jsonOf(sample, inner)), JSON.stringify(json));
 });
 
-test("members that an earlier release lacks get defaults, unless they are marked", () => {
+test("missing members get defaults, unless they are optional", () => {
   assert.deepEqual(resultOf(sample, {}), {
     nodeId: "",
     lastTerm: "",
@@ -75,7 +75,6 @@ test("members that an earlier release lacks get defaults, unless they are marked
     arcMoves: [],
   });
   assert.deepEqual(resultOf(sample, { arc_moves: [{}] }).arcMoves, [{ toShard: 0 }]);
-  assert.ok(Reflect.get(sample, "required").includes("branch_number"));
 });
 
 test("the description of a job names all kinds", () => {

@@ -124,6 +124,7 @@ function diagnosticsWith(events: EventLog): AppOptions["diagnostics"] {
         durationMs: 10_000,
         reads: { buckets: [1] },
         writes: { buckets: [2] },
+        failed: { buckets: [0] },
       };
       return Promise.resolve(
         new Map([

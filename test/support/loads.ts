@@ -12,4 +12,6 @@ export const idleLoad: NodeLoad = {
   disk: null,
   reads: { buckets: [0] },
   writes: { buckets: [0] },
+  failed: { buckets: [0] },
+  version: "1.0.0",
 };

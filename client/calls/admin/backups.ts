@@ -1,6 +1,5 @@
 import { backupStatusSchema, storedBackupsSchema } from "../../../cluster/documents/backups.ts";
 import { resultOf } from "../../../cluster/documents/schema.ts";
-import { lacksRoute, upgradePending } from "../../base/errors.ts";
 import { type Caller, type CallOptions } from "../../connection/caller.ts";
 import { answerWith } from "../../connection/failed-attempt.ts";
 import { paths, type Document } from "../../connection/http/wire.ts";
@@ -105,7 +104,7 @@ export async function storedBackups(caller: Caller, options?: CallOptions): Prom
   const document = await storedBackupsDocument(caller, options);
   const { backups, continuous, ...rest } = resultOf(storedBackupsSchema, document);
   const periods = (continuous?.periods ?? []).map(({ clusterId, history, from, until }) => {
-    return { clusterId, history: history ?? clusterId, from, until };
+    return { clusterId, history, from, until };
   });
   return {
     ...rest,
@@ -120,12 +119,7 @@ export async function storedBackupsDocument(
   options?: CallOptions,
 ): Promise<Document> {
   const request = { method: "GET", path: "/v1/backups/stored", kind: "repeatable" } as const;
-  try {
-    return answerWith(await caller.call({ ...request, waitMs: listingMs }, options), "backups");
-  } catch (cause) {
-    const message = "the node's release cannot list backups: use `flotilla backups TARGET`";
-    throw lacksRoute(cause) ? upgradePending(message, cause) : cause;
-  }
+  return answerWith(await caller.call({ ...request, waitMs: listingMs }, options), "backups");
 }
 
 /** Asks a node for the state of backups. */

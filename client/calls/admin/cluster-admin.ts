@@ -2,7 +2,6 @@ import { canStopSchema } from "../../../cluster/documents/operations.ts";
 import { resultOf, type CamelCased } from "../../../cluster/documents/schema.ts";
 import { usageSchema } from "../../../cluster/documents/usage.ts";
 import { pause } from "../../base/cancellation.ts";
-import { hasCode, lacksRoute, upgradePending, type NotDoneError } from "../../base/errors.ts";
 import {
   signalsOf,
   type ApiRequest,
@@ -79,11 +78,7 @@ export class ClusterAdmin {
   /** Returns the number of replicas that each shard should have. A job may still work on it. */
   async replicationFactor(options: CallOptions = {}): Promise<number> {
     checkOptions("replicationFactor", options);
-    const { replication_factor: factor } = await askCluster(this.#caller, options);
-    if (factor === undefined) {
-      throw tooOld("show the replication factor");
-    }
-    return factor;
+    return (await askCluster(this.#caller, options)).replication_factor;
   }
 
   /**
@@ -94,34 +89,25 @@ export class ClusterAdmin {
     checkOptions("setLeaderZones", options);
     const request = { path: wire.paths.leaderZones, ...wire.jsonBody({ leader_zones: zones }) };
     const answer = this.#caller.call({ method: "PUT", kind: "write", ...request }, options);
-    answerWith(
-      await needsRoute("set leader zones", this.#caller.keepOpenFor(answer)),
-      "leader_zones",
-    );
+    answerWith(await this.#caller.keepOpenFor(answer), "leader_zones");
   }
 
   /** Returns the zones in which leaders should be, the most preferred first. */
   async leaderZones(options: CallOptions = {}): Promise<readonly string[]> {
     checkOptions("leaderZones", options);
-    const { leader_zones: zones } = await askCluster(this.#caller, options);
-    if (zones === undefined) {
-      throw tooOld("show leader zones");
-    }
-    return zones;
+    return (await askCluster(this.#caller, options)).leader_zones;
   }
 
   /** Returns what is wrong with the cluster, as the node that answers sees it. */
   async health(options: CallOptions = {}): Promise<ClusterHealth> {
     checkOptions("health", options);
-    const answer = this.#send("GET", healthPath, "health", options);
-    return healthOf(await needsRoute("judge the cluster", answer));
+    return healthOf(await this.#send("GET", healthPath, "health", options));
   }
 
   /** Returns the operations and bytes of each user, added up over all nodes that answer. */
   async usage(options: CallOptions = {}): Promise<ClusterUsage> {
     checkOptions("usage", options);
-    const answer = this.#send("GET", "/v1/usage", "users", options);
-    return resultOf(usageSchema, await needsRoute("count the usage by user", answer));
+    return resultOf(usageSchema, await this.#send("GET", "/v1/usage", "users", options));
   }
 
   /** Returns whether nodes can be stopped together at this moment, without an outage. */
@@ -184,11 +170,7 @@ export async function startChange(
   options: ChangeOptions & WriteOptions,
 ): Promise<wire.Document> {
   const request = requestOf(change, options.dryRun === true);
-  try {
-    return answerWith(await caller.keepOpenFor(caller.call(request, options)), "job_id");
-  } catch (cause) {
-    throw lacksRoute(cause, "no_such_shard") ? tooOld("change shards or replicas") : cause;
-  }
+  return answerWith(await caller.keepOpenFor(caller.call(request, options)), "job_id");
 }
 
 function requestOf(change: ClusterChange, isDryRun: boolean): ApiRequest {
@@ -203,15 +185,4 @@ function requestOf(change: ClusterChange, isDryRun: boolean): ApiRequest {
   }
   const kind = isDryRun ? "read" : "write";
   return { method: "POST", path: pathOf(wire.paths.shards), kind, ...wire.jsonBody(change) };
-}
-
-/** Waits for an answer. If the node lacks the route, says that its release cannot do `what`. */
-function needsRoute<Answer>(what: string, answer: Promise<Answer>): Promise<Answer> {
-  return answer.catch((cause: unknown) => {
-    throw hasCode(cause, "no_such_route") ? tooOld(what) : cause;
-  });
-}
-
-function tooOld(what: string): NotDoneError {
-  return upgradePending(`the release of this node cannot ${what}: upgrade all nodes`);
 }

@@ -3,7 +3,7 @@ import { resultOf, type CamelCased } from "../../../cluster/documents/schema.ts"
 import { messageOf } from "../../../cluster/errors.ts";
 import { clusterBodyOf } from "../../../cluster/health/cluster-body.ts";
 import { pause } from "../../base/cancellation.ts";
-import { FlotillaError, lacksRoute, NotDoneError, upgradePending } from "../../base/errors.ts";
+import { FlotillaError, NotDoneError } from "../../base/errors.ts";
 import { limit, milliseconds, now, unlessAborted } from "../../base/time.ts";
 import { signalsOf, type Caller } from "../../connection/caller.ts";
 import { parseDocument, paths, type Document } from "../../connection/http/wire.ts";
@@ -85,10 +85,7 @@ class NodeCompaction {
 
   async run(url: string): Promise<Compaction> {
     const nodeId = this.#nodeId;
-    let status = await this.#status(url, "POST").catch((cause: unknown) => {
-      const message = "its release cannot compact on request: upgrade the node";
-      throw lacksRoute(cause) ? upgradePending(message, cause) : cause;
-    });
+    let status = await this.#status(url, "POST");
     while (status.nodeId === nodeId && status.state === "running") {
       this.#options.onProgress?.(nodeId, status.progress);
       await pause(pollMs, signalsOf(this.#caller, this.#options));

@@ -1,6 +1,6 @@
 import { namespaceSchema } from "../../../cluster/documents/resources.ts";
 import { resultOf, type CamelCased } from "../../../cluster/documents/schema.ts";
-import { lacksRoute, NotDoneError, upgradePending } from "../../base/errors.ts";
+import { NotDoneError } from "../../base/errors.ts";
 import { milliseconds, type Duration } from "../../base/time.ts";
 import type { ApiAnswer, ApiRequest, Caller, CallOptions } from "../../connection/caller.ts";
 import { segmentOf } from "../../connection/http/path-names.ts";
@@ -99,14 +99,9 @@ export async function deleteNamespace(
   };
 }
 
-async function send(caller: Caller, request: Omit<ApiRequest, "kind">, options: CallOptions) {
-  try {
-    const kind = request.method === "GET" ? "repeatable" : "write";
-    return await caller.call({ ...request, kind }, callOptionsOf(options));
-  } catch (cause) {
-    const message = "the release of this node has no namespaces: upgrade all nodes";
-    throw lacksRoute(cause, "no_such_namespace") ? upgradePending(message, cause) : cause;
-  }
+function send(caller: Caller, request: Omit<ApiRequest, "kind">, options: CallOptions) {
+  const kind = request.method === "GET" ? "repeatable" : "write";
+  return caller.call({ ...request, kind }, callOptionsOf(options));
 }
 
 function pathOf(name: string): string {

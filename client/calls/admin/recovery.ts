@@ -30,7 +30,7 @@ export interface LostShard {
     readonly entryIndex: string;
     /** Kind of the command that throws an exception. */
     readonly commandKind: string;
-    /** Its key, lock or TTL group, if that is exactly one. Nodes up to release 0.7.0 omit it. */
+    /** Its key, lock or TTL group, if that is exactly one. */
     readonly key?: string;
     /** In place of `key` if that is not UTF-8: base64url. */
     readonly key64?: string;
@@ -54,7 +54,7 @@ export interface RecoveryPlan {
     readonly shard: number;
     /** Their part of the shard's keys, from 0 to 1. */
     readonly share: number;
-    /** Their hashes, for `flotilla restore --arcs`. Nodes up to release 0.5.0 do not name them. */
+    /** Their hashes, for `flotilla restore --arcs`. */
     readonly arcs?: readonly { readonly first: number; readonly last: number }[];
     readonly mayLose: string;
   }[];

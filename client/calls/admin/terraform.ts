@@ -1,6 +1,6 @@
 import { terraformVersionSchema } from "../../../cluster/documents/resources.ts";
 import { resultOf } from "../../../cluster/documents/schema.ts";
-import { hasCode, NotDoneError, upgradePending } from "../../base/errors.ts";
+import { NotDoneError } from "../../base/errors.ts";
 import { milliseconds } from "../../base/time.ts";
 import type { ApiRequest, Caller, CallOptions, WriteOptions } from "../../connection/caller.ts";
 import { answerWith } from "../../connection/failed-attempt.ts";
@@ -13,7 +13,7 @@ export interface TerraformVersion {
   readonly version: string;
   /** Whether the state has the bytes of this version now. */
   readonly isCurrent: boolean;
-  /** Null for a state that an earlier release or a plain put has written. */
+  /** Null for a state that was stored without a version, as by a plain put. */
   readonly createdAt: Date | null;
   /** Terraform's own count of changes, if it is known. */
   readonly serial: number | null;
@@ -62,15 +62,8 @@ export class TerraformStates {
   }
 
   async #send(request: ApiRequest, options: WriteOptions): Promise<wire.Document> {
-    try {
-      return answerWith(
-        await this.#caller.call(request, options),
-        request.method === "GET" ? "versions" : "version",
-      );
-    } catch (cause) {
-      const message = "the release of this node keeps no versions of states: upgrade all nodes";
-      throw hasCode(cause, "no_such_route") ? upgradePending(message, cause) : cause;
-    }
+    const member = request.method === "GET" ? "versions" : "version";
+    return answerWith(await this.#caller.call(request, options), member);
   }
 }
 

@@ -9,7 +9,6 @@ import * as wire from "../../connection/http/wire.ts";
 import { loadAll } from "../large/load.ts";
 import type { KeyOptions, LoadOptions } from "../shared/options.ts";
 import { noteWritten } from "./group-keys.ts";
-import { keepingDelaysOf } from "./kept-delays.ts";
 
 /** Maximum number of attempts of a batch. Few are enough, because a node waits for a leader. */
 const batchAttemptsMax = 5;
@@ -21,7 +20,7 @@ export async function runBatch(
   options: KeyOptions & LoadOptions,
   headers: Readonly<Record<string, string>> = {},
 ): Promise<readonly unknown[]> {
-  let documents: readonly wire.Document[] = given.map(wire.operationJson);
+  const body = { operations: given.map(wire.operationJson) };
   // The program may change its operations before the answer arrives.
   const operations = given.map(({ op, key }) => ({ op, key: fixedKey(key) }));
   const { idempotencyKey = randomName() } = options;
@@ -34,19 +33,12 @@ export async function runBatch(
   for (let attempt = 0; attempt < batchAttemptsMax; attempt++) {
     const startMs = now();
     const how = { ...options, idempotencyKey, timeout: Math.max(0, deadlineMs - startMs) };
-    const send = (sent: readonly wire.Document[]): Promise<ApiAnswer> => {
-      documents = sent;
-      return postJson(caller, wire.paths.batch, { operations: sent }, how, operations[0]?.key, {
+    let answer: ApiAnswer;
+    try {
+      answer = await postJson(caller, wire.paths.batch, body, how, operations[0]?.key, {
         kind: "write",
         headers,
       });
-    };
-    let answer: ApiAnswer;
-    try {
-      answer =
-        attempt === 0
-          ? await keepingDelaysOf(caller, documents, [], how, send)
-          : await send(documents);
     } catch (error) {
       if (attempt === 0 || !(error instanceof FlotillaError)) {
         throw error;
@@ -81,7 +73,7 @@ export async function runBatch(
       uncertain.has(at) && typeof code === "string" && !isFinal({ code, problem: result });
     return resultOrError(operation, isOpen ? { ...result, applied: "unknown" } : result);
   });
-  noteResults(caller, documents, results);
+  noteResults(caller, body.operations, results);
   await loadAll(caller, outcomes, options);
   return outcomes;
 }

@@ -10,7 +10,6 @@ import type { StreamedValue } from "../large/source.ts";
 import { checkSize, upload } from "../large/upload.ts";
 import type { PutOptions } from "../shared/options.ts";
 import { noteWritten } from "./group-keys.ts";
-import { keepingDelays, type KeptDelay } from "./kept-delays.ts";
 
 /** The parts of a write that its key, its value and its options do not determine. */
 export type PutExtras = Pick<ApiRequest, "headers" | "name" | "priority"> & {
@@ -84,25 +83,10 @@ export async function putValue(
 /** Stores a value if its key has this revision, or does not exist. A delayed job stays delayed. */
 export function replaceValue(
   caller: Caller,
-  given: Key,
+  key: Key,
   revision: string | null,
   value: Value | StreamedValue,
   options: PutOptions,
 ): Promise<PutResult> {
-  const headers = wire.conditionHeaders(revision);
-  const key = fixedKey(given);
-  if (revision === null || (options.delay ?? options.at) !== undefined) {
-    return putValue(caller, key, value, options, { headers });
-  }
-  // The program may change its value while the first request is under way.
-  const encoded = isStreamed(value) ? null : encodeValue(value);
-  const typed = encoded
-    ? { ...options, contentType: options.contentType ?? encoded.contentType }
-    : options;
-  const bytes =
-    encoded &&
-    (encoded.bytes.length > smallBytesMax ? encoded.bytes : Uint8Array.from(encoded.bytes));
-  const send = ([{ delay } = {}]: readonly KeptDelay[]): Promise<PutResult> =>
-    putValue(caller, key, bytes ?? value, typed, { headers, query: { delay } });
-  return keepingDelays(caller, [keyBytes(key)], options, send, encoded !== null);
+  return putValue(caller, key, value, options, { headers: wire.conditionHeaders(revision) });
 }

@@ -7,7 +7,6 @@ import type { KeyOptions, LoadOptions } from "../shared/options.ts";
 import { peekEntry } from "../shared/read.ts";
 import { postJson } from "./batch.ts";
 import { noteWritten } from "./group-keys.ts";
-import { keepingDelaysOf } from "./kept-delays.ts";
 
 /** A client that tries again if a comparison is false, and that the node counts for its key. */
 export interface Rival {
@@ -36,9 +35,7 @@ export async function runTransaction(
   const priority = isUrgent ? "urgent" : undefined;
   const headers = rival === undefined ? {} : { [wire.headerNames.rival]: rival.name };
   const how = { kind: isRead ? "read" : "write", priority, headers } as const;
-  const answer = await keepingDelaysOf(caller, json.success, json.compare, options, (success) =>
-    postJson(caller, wire.paths.transaction, { ...json, success }, options, key, how),
-  );
+  const answer = await postJson(caller, wire.paths.transaction, json, options, key, how);
   const document = answerWith(answer, "succeeded");
   const succeeded = document["succeeded"] === true;
   rival?.onCount(Number(document["rivals"] ?? 0));

@@ -291,7 +291,7 @@ async function* receive(state: WatchState, { endpoint, release }: Permit) {
   /** Time since which the client waits for data. Null while the user handles an event. */
   let waitingSinceMs: number | null = now();
   let isOpen = false;
-  /** Whether the stream itself shows that it works. With release 0.4.0, only `/readyz` does. */
+  /** Whether the stream itself shows that it works. Not if a proxy drops the header. */
   let hasLiveness = false;
   const check = async (): Promise<void> => {
     void caller.endpoints.discover();

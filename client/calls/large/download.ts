@@ -35,7 +35,7 @@ export interface Download
     AsyncDisposable {
   /** Size of the whole value. */
   readonly sizeBytes: number;
-  /** SHA-256 of the whole value, in hexadecimal. Null if the node is of an older release. */
+  /** SHA-256 of the whole value, in hexadecimal. Null if a proxy has removed its header. */
   readonly sha256: string | null;
   /** The part of the value that this download has. */
   readonly range: { readonly start: number; readonly end: number };

@@ -6,7 +6,7 @@ import {
   userSchema,
 } from "../../../cluster/documents/resources.ts";
 import { resultOf, type CamelCased } from "../../../cluster/documents/schema.ts";
-import { hasCode, lacksRoute, upgradePending } from "../../base/errors.ts";
+import { hasCode } from "../../base/errors.ts";
 import { itemsOf } from "../../calls/admin/namespaces.ts";
 import { callJson, type Caller } from "../../connection/caller.ts";
 import { segmentOf } from "../../connection/http/path-names.ts";
@@ -118,7 +118,7 @@ export async function limitUser(input: Input, { caller }: Connection): Promise<v
     throw new UsageError("give --operations, --bytes or both, or --remove");
   }
   const path = wire.userPath(input.argument(0), "/limit");
-  const user = await callJson(caller, "PUT", path, {}, { operations, bytes }).catch(explainOldNode);
+  const user = await callJson(caller, "PUT", path, {}, { operations, bytes });
   const { name, limit } = resultOf(userSchema, user);
   const shown = limit ? `this limit on each node: ${limitText(limit)}` : "no limit";
   report(input, user, `${name} has ${shown}`);
@@ -138,9 +138,7 @@ export async function addLogin(input: Input, { caller }: Connection): Promise<vo
   const user = input.argument(0);
   const issuer = input.argument(1);
   const body = { issuer, claims: input.rest.map(claimOf) };
-  const rule = await callJson(caller, "POST", wire.userPath(user, "/logins"), {}, body).catch(
-    explainOldNode,
-  );
+  const rule = await callJson(caller, "POST", wire.userPath(user, "/logins"), {}, body);
   const { id, claims } = resultOf(loginSchema, rule);
   report(input, rule, `rule ${id}: a JWT of ${issuer} with ${claimsText(claims)} acts for ${user}`);
   if (claims.some(({ value }) => value.includes("*"))) {
@@ -160,7 +158,7 @@ export async function listLogins(input: Input, { caller }: Connection): Promise<
   if (formatOf(input) === "json") {
     printJson(
       documents.flatMap((it) =>
-        wire.listOf(it["logins"] ?? []).map((rule) => ({ user: it["name"], ...rule })),
+        wire.listOf(it["logins"]).map((rule) => ({ user: it["name"], ...rule })),
       ),
     );
     return;
@@ -171,13 +169,13 @@ export async function listLogins(input: Input, { caller }: Connection): Promise<
 /** Deletes a login rule. */
 export async function deleteLogin(input: Input, { caller }: Connection): Promise<void> {
   const path = wire.userPath(input.argument(0), `/logins/${segmentOf(input.argument(1))}`);
-  await remove(input, caller, path).catch(explainOldNode);
+  await remove(input, caller, path);
 }
 
 function printLogins(users: readonly User[]): Promise<void> {
   return printTable(
     ["user", "rule", "issuer", "claims"],
-    users.flatMap(({ name, logins = [] }) =>
+    users.flatMap(({ name, logins }) =>
       logins.map(({ id, issuer, claims }) => [name, id, issuer, claimsText(claims)]),
     ),
   );
@@ -194,12 +192,6 @@ function claimOf(written: string): object {
 
 function claimsText(claims: CamelCased<typeof loginSchema>["claims"]): string {
   return claims.map(({ name, value }) => `${name}=${value}`).join(" ");
-}
-
-/** Throws a clearer error if the node lacks the route. */
-function explainOldNode(cause: unknown): never {
-  const message = "the release of this node has no login rules and limits: upgrade all nodes";
-  throw lacksRoute(cause, "no_such_user") ? upgradePending(message, cause) : cause;
 }
 
 /** Deletes a user with its tokens, login rules and limit. */

@@ -4,7 +4,7 @@ import { backupStatus, type BackupStatus } from "../../calls/admin/backups.ts";
 import { FlotillaError } from "../../base/errors.ts";
 import { print, sizeText, timeText } from "../base/output.ts";
 
-/** Returns the state of backups, or null if no node tells it, as in an older release. */
+/** Returns the state of backups, or null if no node tells it. */
 export function readBackups(caller: Caller, options?: CallOptions): Promise<BackupStatus | null> {
   return backupStatus(caller, options).catch((error: unknown) => {
     if (error instanceof FlotillaError) {

@@ -57,8 +57,7 @@ export async function backups(input: Input): Promise<void> {
 
 type Period = NonNullable<Inventory["continuous"]>["periods"][number];
 
-/** A node of release 0.3.0 names only the cluster. */
-function historyOf({ cluster_id: id, history = id }: Period): string {
+function historyOf({ cluster_id: id, history }: Period): string {
   return history === id ? id.slice(0, shortIdLength) : history;
 }
 

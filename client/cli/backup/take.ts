@@ -12,7 +12,6 @@ import { BackupAborted } from "../../../storage/backup/records/records.ts";
 import type { Target } from "../../../storage/backup/targets/target.ts";
 import { writeBackup } from "../../../storage/backup/write.ts";
 import { callJson, type Caller } from "../../connection/caller.ts";
-import { FlotillaError } from "../../base/errors.ts";
 import { describeFailure, Exit, exitCodes } from "../base/failure.ts";
 import { Interrupts } from "../watchdog/interrupts.ts";
 import type { Input } from "../base/input.ts";
@@ -101,9 +100,6 @@ async function noteOmissions(
     }
     return omitted.map(({ name }) => name);
   } catch (error) {
-    if (error instanceof FlotillaError && error.code === "upgrade_pending") {
-      return [];
-    }
     note(`Could not check that the backup has every namespace: ${describeFailure(error).text}`);
     return null;
   }

@@ -74,8 +74,7 @@ const adviceByError: Readonly<Record<string, string>> = {
     "The key is free when that transaction ends. Try again; if it stays locked, `flotilla status` shows which nodes are away.",
   key_moving:
     "The key is back when its move ends. Try again; if that lasts, `flotilla jobs` shows what the move waits for.",
-  cross_shard:
-    "Keys with the same {tag} share a shard, such as {user1}name and {user1}mail. Transactions over several shards need all nodes upgraded.",
+  cross_shard: "Keys with the same {tag} share a shard, such as {user1}name and {user1}mail.",
   rate_limited: "Give it more time with --timeout, or ask for a higher `flotilla user limit`.",
   wrong_cluster:
     "An address has moved to another cluster during the command. Give the addresses of the nodes.",

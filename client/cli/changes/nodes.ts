@@ -1,7 +1,7 @@
 import { canStopSchema } from "../../../cluster/documents/operations.ts";
 import { resultOf } from "../../../cluster/documents/schema.ts";
 import { isMachineName } from "../../../cluster/sharding/machines.ts";
-import { FlotillaError, hasCode } from "../../base/errors.ts";
+import { FlotillaError } from "../../base/errors.ts";
 import { askCluster } from "../../calls/admin/cluster-view.ts";
 import { callJson, type Caller } from "../../connection/caller.ts";
 import * as wire from "../../connection/http/wire.ts";
@@ -26,7 +26,7 @@ export async function remove(input: Input, { caller }: Connection): Promise<void
 export async function undrain(input: Input, { caller }: Connection): Promise<void> {
   const { name, isMachine } = await subjectOf(input, caller, "undrain");
   const answer = isMachine
-    ? await callForMachine(caller, "POST", wire.machinePath(name, "/undrain"))
+    ? await callJson(caller, "POST", wire.machinePath(name, "/undrain"))
     : await callJson(caller, "POST", wire.nodePath(name, "/undrain"));
   report(input, answer, `${isMachine ? "the machine " : ""}${name} can have replicas again`);
 }
@@ -125,7 +125,7 @@ async function vacate(input: Input, caller: Caller, command: "drain" | "remove")
   });
   const start = async () =>
     isMachine
-      ? wire.listOf((await callForMachine(caller, method, path))["jobs"]).map(reconfigurationOf)
+      ? wire.listOf((await callJson(caller, method, path))["jobs"]).map(reconfigurationOf)
       : reconfigurationOf(await callJson(caller, method, path));
   await runReconfigurations(input, caller, [start]);
 }
@@ -173,11 +173,4 @@ async function nameOthers(
       );
     }
   }
-}
-
-function callForMachine(caller: Caller, method: "POST" | "DELETE", path: string) {
-  return callJson(caller, method, path).catch((error: unknown) => {
-    const text = "the release of this node has no --machine: upgrade all nodes, or name each node";
-    throw hasCode(error, "no_such_route") ? new Exit(exitCodes.error, text) : error;
-  });
 }

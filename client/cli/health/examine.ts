@@ -4,7 +4,6 @@ import { badLinkCounts, unreachedBy, type ReportedView } from "../../../cluster/
 import { healthOf, healthPath, type ClusterHealth } from "../../calls/admin/health.ts";
 import type { Caller, CallOptions } from "../../connection/caller.ts";
 import { mark } from "../base/output.ts";
-import { readEvidence } from "./earlier-releases.ts";
 import { readCluster } from "./read-cluster.ts";
 
 /** The state of a cluster, and the verdict about it. */
@@ -18,8 +17,8 @@ export interface Examination extends Verdict {
 const answerMs = 3000;
 
 /**
- * Returns the verdict of the best informed node, which need not be one of the given ones. Where
- * nodes of earlier releases leave gaps, the command applies the same table of findings itself.
+ * Returns the verdict of the best informed node, which need not be one of the given ones. If no
+ * node gives one, the command judges the views that it has, and reports the nodes as unexamined.
  */
 export async function examine(caller: Caller, options: CallOptions = {}): Promise<Examination> {
   const { state, views } = await readCluster(caller, options);
@@ -33,27 +32,22 @@ export async function examine(caller: Caller, options: CallOptions = {}): Promis
     backups: null,
   };
   if (answer === null) {
-    return { ...judge(await readEvidence(caller, options, state)), state, notes };
+    const unexamined = state.nodes.filter(({ isUp }) => isUp).map(({ id }) => id);
+    return { ...judge({ ...nothing, unexamined }), state, notes };
   }
   if (state.nodes.length === 0 && !answer.findings.some(({ code }) => code === "node_starting")) {
     // The node has learned of its cluster between the two requests.
     return { ...judge(nothing), state, notes };
   }
-  const isWhole = answer.unreported.length === 0;
-  const own = judge(
-    isWhole ? nothing : await readEvidence(caller, options, state, answer),
-  ).findings;
-  const told = answer.findings.filter(({ code }) => code !== "node_unexamined");
-  const added = own.filter(({ code }) =>
-    isWhole ? code === "foreign_node" : !told.some((finding) => finding.code === code),
-  );
-  const isSame = added.length === 0 && told.length === answer.findings.length;
-  const { health, isHealthy, summary, findings } = isSame ? answer : verdictOf([...told, ...added]);
+  // Only the command knows the addresses that the user has given.
+  const added = judge(nothing).findings.filter(({ code }) => code === "foreign_node");
+  const { health, isHealthy, summary, findings } =
+    added.length === 0 ? answer : verdictOf([...answer.findings, ...added]);
   return { health, isHealthy, summary, findings, state, notes };
 }
 
 /**
- * Asks the nodes that are as well informed as the first one, until one has the route. If that node
+ * Asks the nodes that are as well informed as the first one, until one answers. If that node
  * lacks reports, its own links may be the reason, so the next two are asked, too.
  */
 async function askBest(

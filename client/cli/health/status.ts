@@ -2,7 +2,6 @@ import { hotKeysSchema } from "../../../cluster/documents/cluster.ts";
 import { resultOf } from "../../../cluster/documents/schema.ts";
 import {
   isDrained,
-  supports,
   type ClusterState,
   type ReportedNode,
 } from "../../../cluster/health/evidence.ts";
@@ -107,7 +106,7 @@ async function show(input: Input, found: Examination, backups: BackupStatus | nu
   }
   print(`${bold("Cluster")} ${state.clusterId}`);
   print(examinationText(found));
-  printBackups(supports(state, "backups") ? backups : null);
+  printBackups(backups);
   if (state.leaderZones !== undefined) {
     print(`Leader zones: ${state.leaderZones.join(", ")}`);
   }

@@ -77,6 +77,6 @@ function nodeRow(
     share(load.busyMs, earlier.busyMs),
     share(load.processorMs, earlier.processorMs),
     sizeText(load.memoryBytes),
-    load.failed === undefined ? "" : perSecond(load.failed, earlier.failed ?? 0),
+    perSecond(load.failed, earlier.failed),
   ];
 }

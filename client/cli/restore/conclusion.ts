@@ -79,23 +79,20 @@ async function contradictionOf({ caller, states, contradiction }: Fact): Promise
 }
 
 /**
- * Reads the state from two answers. The first has all earlier changes. The second names its cluster
- * in every release, so neither a proxy nor another cluster can give it.
+ * Reads the state from two answers. The first has all earlier changes. The second names its
+ * cluster, so neither a proxy nor another cluster can give it.
  */
 export async function readState(
   caller: Caller,
 ): Promise<{ readonly state: ServingState; readonly isCertain: boolean }> {
-  let records: Document = {};
+  let records: Document;
   try {
     records = await callJson(caller, "GET", `${paths.restores}/standby`);
   } catch (error) {
     if (hasCode(error, "unauthenticated", "forbidden")) {
       return { state: stateInRefusal(error.problem), isCertain: true };
     }
-    // Releases before 0.4.0 lack the route.
-    if (!hasCode(error, "no_such_route", "method_not_allowed")) {
-      throw error;
-    }
+    throw error;
   }
   const cluster = await readCluster(caller);
   if (cluster.cluster_id !== caller.clusterId) {

@@ -23,7 +23,7 @@ export class NamespaceSender {
   #keys = 0;
   /** Keeps this sender out of a later namespace of the same name. */
   #shard: number | undefined;
-  /** The number with which this load replaces an unfinished one. It needs feature level 6. */
+  /** The number with which this load replaces an unfinished one. */
   #attempt: number | undefined;
 
   /** `run` names the restore of a whole cluster to which the namespace belongs. */

@@ -1,4 +1,3 @@
-import { type FeatureLevel, hasFeature } from "../../../cluster/feature-level.ts";
 import { counted } from "../../../cluster/plural.ts";
 import {
   isNamespaceItem,
@@ -47,7 +46,6 @@ export async function restoreNamespace(
   caller: Caller,
   backup: Backup,
   original: string,
-  level: FeatureLevel,
 ): Promise<FinalReport> {
   const { backup_id: id, taken_at: takenAt } = backup.manifest;
   const head = await headOf(backup, original);
@@ -58,7 +56,7 @@ export async function restoreNamespace(
   const isDryRun = input.has("dryRun");
   const sender = new NamespaceSender(caller, { ...head, name });
   await sender.check();
-  if (hasFeature(level, "restarted_loads") && !sender.hasAttempt) {
+  if (!sender.hasAttempt) {
     throw foreignAnswer(caller.endpoints.urls.join());
   }
   if (!isDryRun) {

@@ -1,3 +1,4 @@
+import { lowestServedLevel } from "../../../cluster/feature-level.ts";
 import { type ClusterBody, clusterBodyOf } from "../../../cluster/health/cluster-body.ts";
 import type { Caller } from "../../connection/caller.ts";
 import { answerWith } from "../../connection/failed-attempt.ts";
@@ -18,9 +19,12 @@ export async function pin(caller: Caller): Promise<ClusterBody> {
   }
   const endMs = now() + caller.timeoutMs;
   let cluster = await readCluster(caller);
-  while (cluster.cluster_id === "") {
+  while (cluster.cluster_id === "" || cluster.feature_level < lowestServedLevel) {
     if (now() >= endMs) {
-      const text = "the node has not joined a cluster yet; see `flotilla status`";
+      const text =
+        cluster.cluster_id === ""
+          ? "the node has not joined a cluster yet; see `flotilla status`"
+          : `the cluster needs feature level ${lowestServedLevel}; see docs/upgrade.md`;
       throw refusal(text, exitCodes.unavailable);
     }
     await sleep(pollMs, caller.closing);

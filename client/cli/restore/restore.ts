@@ -1,4 +1,3 @@
-import type { ClusterBody } from "../../../cluster/health/cluster-body.ts";
 import { allKeysOf } from "../../../storage/backup/records/counts.ts";
 import { suggestions } from "../../../storage/backup/hints.ts";
 import { takeInventory } from "../../../storage/backup/archive/inventory.ts";
@@ -22,9 +21,6 @@ import { conflictActions, restoreExactly, restorePrefix, type KeySelection } fro
 import { post } from "./requests.ts";
 import { explainingSignal } from "./interruptions.ts";
 import { restoreWhole } from "./whole.ts";
-
-/** The feature level from which a cluster has the routes for a restore. */
-const featureLevelMin = 3;
 
 /** The options that do not apply to the restore of one namespace. */
 const nativeOptions = [
@@ -52,7 +48,7 @@ export async function restore(input: Input, connection: Connection): Promise<voi
     if (!isAlone) {
       throw new UsageError("--abandon takes no target and no other option of a restore");
     }
-    await checkRelease(caller);
+    await pin(caller);
     return conclude(input, await abandonRestore(caller));
   }
   if (input.args[0] === undefined) {
@@ -66,9 +62,9 @@ export async function restore(input: Input, connection: Connection): Promise<voi
   }
   const selection = selectionOf(input);
   const isWhole = namespace === undefined && selection === null;
-  const outcome = await withSource(input, caller, isWhole, (backup, cluster) => {
+  const outcome = await withSource(input, caller, isWhole, (backup) => {
     if (namespace !== undefined) {
-      return restoreNamespace(input, caller, backup, namespace, cluster.feature_level);
+      return restoreNamespace(input, caller, backup, namespace);
     }
     if (selection === null) {
       return restoreWhole(input, caller, backup);
@@ -85,7 +81,7 @@ async function withSource(
   input: Input,
   caller: Caller,
   isWhole: boolean,
-  use: (backup: Backup, cluster: ClusterBody) => Promise<FinalReport>,
+  use: (backup: Backup) => Promise<FinalReport>,
 ): Promise<FinalReport> {
   const at = input.text("at");
   const given = input.text("cluster");
@@ -103,17 +99,17 @@ async function withSource(
     if (isWhole) {
       await checkNotEmpty(input, target, backup.manifest);
     }
-    const cluster = await checkRelease(caller);
+    const cluster = await pin(caller);
     const { cluster_id: id } = backup.manifest;
     if (input.has("exact") && !id.startsWith(given ?? cluster.cluster_id)) {
       const text = `the backup is of another cluster, and --exact deletes keys: add --cluster ${id} if you mean it`;
       throw refusal(text, exitCodes.usage);
     }
-    return use(backup, cluster);
+    return use(backup);
   }
   const target = await targetOf(input, "read");
   const keys = await keysOf(input);
-  const cluster = await checkRelease(caller);
+  const cluster = await pin(caller);
   const ownBranch = (await readBackups(caller))?.continuous?.branch ?? undefined;
   const choice = { given, ownId: cluster.cluster_id, ownBranch, isWhole };
   const point = await awaitPoint(target, at, choice, keys);
@@ -122,17 +118,8 @@ async function withSource(
     if (isWhole) {
       await checkNotEmpty(input, point.bases[0]?.target ?? target, backup.manifest);
     }
-    return use(backup, cluster);
+    return use(backup);
   });
-}
-
-/** Binds the command to its cluster. Throws if that cannot restore. */
-async function checkRelease(caller: Caller): Promise<ClusterBody> {
-  const cluster = await pin(caller);
-  if (cluster.feature_level < featureLevelMin) {
-    throw new Error("some nodes run a release that cannot restore; see docs/upgrade.md");
-  }
-  return cluster;
 }
 
 function selectionOf(input: Input): KeySelection | null {

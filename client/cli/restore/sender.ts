@@ -183,7 +183,7 @@ class LargeSender {
     if (record.type === "upload") {
       this.#id = randomBytes(record.large.id.length / 2).toString("hex");
       const answer = await this.#requests.open(blockOf(this.#renamed(record)));
-      // Nodes up to release 0.5.0 keep the id of the request.
+      // The node keeps the id of the request if a proxy drops the header that asks for a new one.
       this.#id = typeof answer["upload_id"] === "string" ? answer["upload_id"] : this.#id;
       this.#isNeeded = answer["written_keys"] === 1;
     } else if (this.#isNeeded) {

@@ -1,6 +1,5 @@
 import { resolve } from "node:path";
 import { isManaged } from "../../../cluster/daemon/service-manager.ts";
-import { hasFeature } from "../../../cluster/feature-level.ts";
 import { drillRunPrefix } from "../../../storage/backup/archive/promotion-record.ts";
 import type { BackupKey } from "../../../storage/backup/files/encryption.ts";
 import { openTarget, parseTarget } from "../../../storage/backup/targets/open-target.ts";
@@ -11,7 +10,6 @@ import { sleep } from "../../base/time.ts";
 import { paths, pathWith } from "../../connection/http/wire.ts";
 import { keysOf, targetOf, asExit } from "../backup/arguments.ts";
 import { momentText } from "../backup/moment.ts";
-import { refusal } from "../base/failure.ts";
 import { type Input, UsageError } from "../base/input.ts";
 import { formatOf, note, timeText } from "../base/output.ts";
 import type { Connection } from "../connect/settings.ts";
@@ -107,10 +105,7 @@ export async function promote(input: Input, { caller }: Connection): Promise<voi
     },
     finish: (run, outline) => finishWhole(input, caller, { run, outline }),
   };
-  const cluster = await pin(caller);
-  if (isDrill && !hasFeature(cluster.feature_level, "drills")) {
-    throw refusal("--drill needs feature level 8: upgrade all nodes of the standby");
-  }
+  await pin(caller);
   const advice = "The standby may have begun to open. Run the command again.";
   const { standby, result } = await explainingSignal(advice, () => replicator.promote(promotion));
   if (isDrill) {

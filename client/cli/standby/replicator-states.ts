@@ -36,16 +36,9 @@ export type StandbyContent = "whole" | "partial" | "unknown" | "opening";
  * - `unconfirmed`: this command, but its last step may have missed some shards.
  * - `promotion`: another command that promotes it, and is alive.
  * - `replicator`: another replicator that is alive.
- * - `unknown`: another command. Below feature level 5, nothing tells which, or whether it is alive.
  * - `nobody`: its last holder has left it, or is silent.
  */
-export type StandbyHolder =
-  | "self"
-  | "unconfirmed"
-  | "promotion"
-  | "replicator"
-  | "unknown"
-  | "nobody";
+export type StandbyHolder = "self" | "unconfirmed" | "promotion" | "replicator" | "nobody";
 
 /** The stored record of a standby, decoded. */
 export interface DecodedStandby {
@@ -94,9 +87,6 @@ export function stateOf(standby: Standby, name: string, ownRun: string): Decoded
 
 function holderOf(standby: Standby, name: string, ownRun: string): StandbyHolder {
   const { run, follower_silent_ms: silentMs } = standby;
-  if (run === undefined) {
-    return "unknown";
-  }
   if (run === ownRun) {
     return "self";
   }
@@ -136,10 +126,6 @@ export function reasonToStepAside(
   // A replicator that ended here would be restarted by its service, and displace the other one.
   if (holder === "replicator" && phase !== "starting") {
     return { type: "yield", reason: "another replicator has the standby" };
-  }
-  if (holder === "unknown" && phase !== "starting") {
-    const reason = "`flotilla promote` or another replicator has taken the standby over";
-    return { type: "end", reason };
   }
   return null;
 }

@@ -283,11 +283,6 @@ export class Replicator {
     }
     const { point, reason } = plan;
     const after = await source.positionOf(point, standby.chain);
-    if (!client.hasSteps) {
-      throw new Error(
-        "the standby needs feature level 5 to apply a difference: upgrade all its nodes, or empty it with `flotilla restore --abandon`",
-      );
-    }
     this.#retryMs = pausesMs.difference;
     point.warnings.forEach((warning) => note(`Warning: ${warning}`));
     let change: StandbyDifference | undefined;
@@ -373,9 +368,7 @@ export class Replicator {
     }
     const record: { withdraw?: () => Promise<void> } = {};
     try {
-      if (client.hasSteps) {
-        await promotion.check();
-      }
+      await promotion.check();
       const needsSource = found.needs_records || !found.has_users;
       const source = needsSource ? await this.#sourceOf(found, promotion) : null;
       if (source !== null && isForDrill) {
@@ -408,23 +401,16 @@ export class Replicator {
       });
     } catch (error) {
       await this.#release(record.withdraw).catch(() => {});
-      const isOver = this.#phase !== "starting" && !client.hasSteps;
-      throw await this.#withState(
-        error,
-        isOver ? "Nothing follows the standby now: run `promote` or `--follow` again." : "",
-      );
+      throw await this.#withState(error);
     }
   }
 
   /** Opens the target of a promotion, if it has one. Throws if the promotion could not use it. */
   async #sourceOf(standby: Standby, promotion: Promotion<unknown>): Promise<StandbySource | null> {
     if (promotion.source === null) {
-      if (!this.#client.hasSteps) {
-        throw new Error("--without-target needs feature level 5: upgrade all nodes of the standby");
-      }
       if (!standby.has_users && !promotion.recoversAdministrator && isWhole(standby)) {
         throw new Error(
-          "only the target has the users of this state, because release 0.3.0 has loaded it. To open it without them, add --recover-administrator",
+          "only the target has the users of this state. To open it without them, add --recover-administrator",
         );
       }
       return null;
@@ -477,7 +463,7 @@ export class Replicator {
 
   /** Hands a standby that this command has taken back to its replicator. It cannot open then. */
   async #release(onReleased?: () => Promise<void>): Promise<void> {
-    const standby = this.#client.hasSteps ? await this.#client.read() : null;
+    const standby = await this.#client.read();
     if (standby?.needs_records && isOwn(this.#stateOf(standby))) {
       const name = this.#options.name.replace(roles.promotion, roles.free);
       const { needs_records: isClosed } = await this.#client.takeOver(standby, name);
@@ -488,14 +474,13 @@ export class Replicator {
   }
 
   /** Returns a failure that says what the standby has now. */
-  async #withState(error: unknown, advice = ""): Promise<Exit> {
+  async #withState(error: unknown): Promise<Exit> {
     const failure = asExit(error);
     const { code, text } = describeFailure(failure);
     const state = await this.#client
       .read()
       .then(stateText, () => "`flotilla status` shows the state of the standby.");
-    const lines = [text, state, advice].filter((line) => line !== "");
-    return new Exit(code, lines.join("\n"), {
+    return new Exit(code, `${text}\n${state}`, {
       isUnchanged: isUnchanged(failure) && !this.#client.hasChanged,
     });
   }

@@ -3,13 +3,11 @@
  * whole and delete the old keys, load the new keys, and record the new position. Each step has a
  * new run, which makes the nodes refuse late requests of the steps before it.
  */
-import { hasFeature } from "../../../cluster/feature-level.ts";
 import type { StandbyBody } from "../../../cluster/health/cluster-body.ts";
 import { type BackupRecord, standbyBackupId } from "../../../storage/backup/records/records.ts";
 import { callJson, type Caller } from "../../connection/caller.ts";
 import { askCluster } from "../../calls/admin/cluster-view.ts";
-import { NamespaceAdmin } from "../../calls/admin/namespaces.ts";
-import { FlotillaError, hasCode } from "../../base/errors.ts";
+import { FlotillaError } from "../../base/errors.ts";
 import { type Document, listOf, paths, pathWith } from "../../connection/http/wire.ts";
 import { NamespaceSender } from "../restore/namespace-sender.ts";
 import { sendNamespaces } from "../restore/namespaces.ts";
@@ -18,10 +16,10 @@ import { sendRecords } from "../restore/sender.ts";
 import type { RecordBatches, StandbyChange, ListContents } from "./changes.ts";
 import { bodyOf, noteKept } from "../restore/whole.ts";
 
-/** A standby as its nodes describe it. Below feature level 5, its run is unknown. */
+/** A standby as its nodes describe it. */
 export type Standby = StandbyBody &
   Readonly<{
-    run?: string;
+    run: string;
     revision?: number;
     stamp?: string | undefined;
     needs_records: boolean;
@@ -74,17 +72,14 @@ export function promotionBehindRefusal(caller: Caller): Promise<string | null> {
   );
 }
 
-/** Sends these requests. Below feature level 5, all have one run, as in release 0.3.0. */
+/** Sends these requests. */
 export class StandbyClient {
   clusterId = "";
-  /** Whether the cluster has feature level 5. */
-  hasSteps = false;
-  #hasLevel6 = false;
   /** Whether this command has begun to change keys. */
   hasChanged = false;
-  /** Whether the last `read` has found a promoted cluster. Needs feature level 5. */
+  /** Whether the last `read` has found a promoted cluster. */
   isPromoted = false;
-  /** The segment with which it has opened. Needs feature level 6. */
+  /** The segment with which it has opened. */
   promotedAt: SegmentEnd | null = null;
   /** The switchover that the last `read` has found, if another cluster has taken over in it. */
   switched: Closing | null = null;
@@ -92,8 +87,6 @@ export class StandbyClient {
   #count = 0;
   /** The run of the last step, if that has reached all shards. */
   #run = "";
-  /** Below feature level 5, only the command that has the standby knows its present position. */
-  #own: Standby | null = null;
 
   constructor(options: StandbyClientOptions) {
     this.#options = options;
@@ -106,43 +99,31 @@ export class StandbyClient {
   /** Resolves to null if the cluster is no standby. */
   async read(): Promise<Standby | null> {
     const { caller } = this.#options;
-    if (!this.#hasLevel6) {
-      const { cluster_id: id, feature_level: level, standby } = await askCluster(caller);
-      [this.clusterId, this.hasSteps] = [id, this.hasSteps || hasFeature(level, "standby_steps")];
-      this.#hasLevel6 = hasFeature(level, "standby_descent");
-      if (!this.hasSteps) {
-        return (
-          this.#own ?? (standby ? { ...standby, needs_records: true, has_users: false } : null)
-        );
-      }
-    }
+    this.clusterId ||= (await askCluster(caller)).cluster_id;
     const document = await callJson(caller, "GET", path);
     const answer = document["standby"] as Document | undefined;
     this.isPromoted = document["promoted"] === true;
     this.promotedAt = (document["promoted_with"] as SegmentEnd | undefined) ?? null;
     const closing = document["switchover"] as Closing | undefined;
     this.switched = closing?.phase === "switched" ? closing : null;
-    return answer === undefined ? null : (withRevision(answer) as unknown as Standby);
+    return answer === undefined ? null : standbyOf(answer);
   }
 
   /** Takes a standby over, unless it has made a step since it was read. Changes no key. */
   async takeOver(standby: Standby, name = this.#options.name): Promise<Standby> {
-    const run = this.#nextRun(name);
-    const answer = await this.#post({ run, previous_run: this.hasSteps && standby.run }, nothing);
-    this.#run = run;
-    return (this.#own = { ...standby, ...answer, run });
+    return { ...standby, ...(await this.#advance(standby.run, name)) };
   }
 
   /** Tells the cluster that this command is still running. */
   async heartbeat(): Promise<void> {
-    if (this.hasSteps && this.#run !== "") {
+    if (this.#run !== "") {
       await this.#post({ run: this.#run, previous_run: this.#run }, nothing);
     }
   }
 
   /** Reports once that the source may lack changes of the standby, which raises a finding. */
   async reportDivergence(standby: Standby): Promise<void> {
-    if (this.#hasLevel6 && !standby.has_diverged) {
+    if (!standby.has_diverged) {
       await this.#post({ run: this.#run, previous_run: this.#run, has_diverged: true }, nothing);
     }
   }
@@ -170,7 +151,7 @@ export class StandbyClient {
     const outline = change.outline.map((it) =>
       it.type === "begin" ? { ...it, backupId: standbyBackupId } : it,
     );
-    const again = this.hasSteps && this.#options.isAfterPromotion && { after_promotion: true };
+    const again = this.#options.isAfterPromotion && { after_promotion: true };
     // Only a promotion decides about tokens.
     const query = {
       run,
@@ -199,21 +180,11 @@ export class StandbyClient {
     // A change that has begun has already used a part of the space that it needs.
     await this.#step(target, during, withoutUsers(outline, kept), this.#sizesOf(change, wasWhole));
     this.hasChanged = true;
-    const admin = new NamespaceAdmin(caller);
-    if (!this.hasSteps) {
-      for (const { name } of await admin.list()) {
-        if (!kept.includes(name)) {
-          await admin.delete(name);
-        }
-      }
-    }
     // The requests of one call run at the same time, and a TTL group must lose its keys first.
     await this.#send(change.drops("keys"));
     await this.#send(change.drops("groups"));
     await this.#sendNamespaces(change.drops("namespaces"));
-    if (this.hasSteps) {
-      await this.takeOver({ ...(this.#own as Standby), run: this.#run });
-    }
+    await this.#advance(this.#run, this.#options.name);
     const ungrouped = await this.#send(change.records("keys"));
     await this.#sendNamespaces(change.records("namespaces"));
     return { standby: await this.#step(target, after, outline), ungrouped };
@@ -236,51 +207,41 @@ export class StandbyClient {
     return `${name}.${++this.#count}`;
   }
 
+  /** Replaces the run `previous` by a new one, and resolves to the standby. */
+  async #advance(
+    previous: string,
+    name: string,
+    query = {},
+    body: Uint8Array = nothing,
+  ): Promise<Standby> {
+    const run = this.#nextRun(name);
+    const answer = await this.#post({ run, previous_run: previous, ...query }, body);
+    this.#run = run;
+    return { ...answer, run };
+  }
+
   #sizesOf({ needs, diskBytes }: StandbyChange, checksCapacity: boolean) {
     const capacity = { ...needs.times, disk_bytes: diskBytes };
     return { ...needs.largest, ...(checksCapacity && !this.#options.skipsSizeCheck && capacity) };
   }
 
-  async #step(
+  #step(
     target: string,
     { chain, applied, applying, revision = 0, stamp }: StandbyPosition,
     outline: readonly BackupRecord[],
     sizes = {},
   ): Promise<Standby> {
-    const position = { target, chain, applied, applying };
-    const run = this.hasSteps ? this.#nextRun(this.#options.name) : this.#run;
-    const [begin] = outline;
-    const pointAt =
-      begin?.type === "begin" && isWhole(position)
-        ? new Date(begin.takenAtMs).toJSON()
-        : this.#own?.point_at;
-    const known = { lag_ms: 0, follower_silent_ms: 0, needs_records: true, has_users: false };
-    this.#own = { ...known, ...position, revision, point_at: pointAt ?? "", run };
-    const step = this.hasSteps && { previous_run: this.#run, revision, ...sizes };
-    const answer = await this.#post(
-      { run, ...position, ...step, stamp: this.#hasLevel6 && stamp },
-      bodyOf(outline),
-    );
-    this.#run = run;
-    return { ...this.#own, ...answer, revision };
+    const query = { target, chain, applied, applying, revision, stamp, ...sizes };
+    return this.#advance(this.#run, this.#options.name, query, bodyOf(outline));
   }
 
-  #post(query: Parameters<typeof pathWith>[1], body: Uint8Array): Promise<Document> {
-    return post(this.#options.caller, pathWith(path, query), body).then(
-      withRevision,
-      (error: unknown) => {
-        this.#own = hasCode(error, "cluster_refuses") && !this.hasSteps ? null : this.#own;
-        throw error;
-      },
-    );
+  async #post(query: Parameters<typeof pathWith>[1], body: Uint8Array): Promise<Standby> {
+    return standbyOf(await post(this.#options.caller, pathWith(path, query), body));
   }
 
   async #send(batches: RecordBatches): Promise<number> {
     const route = pathWith(`${paths.restores}/records`, { run: this.#run });
-    // Below feature level 6, an acknowledged answer stays until it expires.
-    const isWanted = (it: BackupRecord): boolean =>
-      this.#hasLevel6 || it.type !== "answer" || it.outcome.length > 0;
-    const pass = { path: route, isWanted };
+    const pass = { path: route, isWanted: () => true };
     return (await sendRecords(this.#options.caller, batches, pass)).ungrouped_keys;
   }
 
@@ -302,7 +263,6 @@ function withoutUsers(
   );
 }
 
-/** Turns the revision of an answer into a number. Nodes of release 0.3.0 send none. */
-function withRevision(answer: Document): Document {
-  return "revision" in answer ? { ...answer, revision: Number(answer["revision"]) } : answer;
+function standbyOf(answer: Document): Standby {
+  return { ...answer, revision: Number(answer["revision"]) } as Standby;
 }

@@ -1,4 +1,3 @@
-import { hasFeature } from "../../../cluster/feature-level.ts";
 import { openTarget } from "../../../storage/backup/targets/open-target.ts";
 import { promotionDigest } from "../../../storage/backup/archive/chains.ts";
 import { type Caller, callJson } from "../../connection/caller.ts";
@@ -78,8 +77,8 @@ async function sidesOf(
   caller: Caller,
 ): Promise<SwitchoverOptions> {
   const source = await sourceSideOf(connection);
-  const standby = await idOf(caller, "standby").then(
-    (id) => standbySideOf(input, caller, id, source.id),
+  const standby = await pin(caller).then(
+    ({ cluster_id: id }) => standbySideOf(input, caller, id, source.id),
     async (error: unknown) =>
       (hasCode(error, "unauthenticated", "forbidden") && (await promotedSideOf(caller, source))) ||
       throwForStandby(error),
@@ -200,18 +199,9 @@ function throwForStandby(error: unknown): never {
   throw new Exit(describeFailure(error).code, `the standby: ${error.message}\n${advice}`);
 }
 
-/** Resolves to the id of a cluster. Throws if it cannot take part in a switchover. */
-async function idOf(caller: Caller, role: string): Promise<string> {
-  const { cluster_id: id, feature_level: level } = await pin(caller);
-  if (!hasFeature(level, "moved_locks")) {
-    throw refusal(`the ${role} needs feature level 7: upgrade all its nodes`);
-  }
-  return id;
-}
-
 async function sourceSideOf({ caller, client }: Connection): Promise<SourceSide> {
   return {
-    id: await idOf(caller, "source"),
+    id: (await pin(caller)).cluster_id,
     read: () => readClosing(caller),
     change: (action, { standby_id: id, number }) =>
       post(caller, pathWith(path, { action, standby_id: id, number }), nothing).then(closingIn),

@@ -1,9 +1,9 @@
 import { counted } from "../../../cluster/plural.ts";
 import { BackupAborted } from "../../../storage/backup/records/records.ts";
+import { idOf } from "../../base/binary-keys.ts";
 import { FlotillaError, hasCode } from "../../base/errors.ts";
 import { Entry } from "../../base/values.ts";
 import { askCluster } from "../../calls/admin/cluster-view.ts";
-import { jobStateOf } from "../../calls/keys/kept-delays.ts";
 import { PageSize } from "../../calls/keys/page-size.ts";
 import { pagesOf, type PageOptions, type PageReader } from "../../calls/keys/pages.ts";
 import { download } from "../../calls/large/download.ts";
@@ -284,6 +284,21 @@ async function* linesOf(
   }
 }
 
+/** Reads the `job_state` of one key, which only lists have. */
+async function jobStateOf(
+  caller: Caller,
+  key: Uint8Array,
+  consistency: string,
+): Promise<wire.Document | undefined> {
+  const prefix = Array.from(key, (byte) => `%${byte.toString(16).padStart(2, "0")}`).join("");
+  const query = { consistency, limit: 1, keys_only: true };
+  const path = `${wire.pathWith(wire.paths.range, query)}&prefix=${prefix}`;
+  const { body } = await caller.call({ method: "GET", kind: "read", path });
+  const [item] = wire.listOf(wire.parseDocument(body)["items"]);
+  const isFound = item !== undefined && idOf(wire.keyOf(item)) === idOf(key);
+  return isFound ? (item["job_state"] as wire.Document | undefined) : undefined;
+}
+
 async function* withParts(
   key: ExportedKey,
   chunks: AsyncIterable<Uint8Array> | null,
@@ -382,10 +397,7 @@ class StaleReader {
       if (options.isAhead || !mayBeLost) {
         throw error;
       }
-      return this.#read(cursor, true, options).catch((second: unknown) => {
-        // Nodes of older releases refuse the parameter.
-        throw second instanceof FlotillaError && second.status === 400 ? error : second;
-      });
+      return this.#read(cursor, true, options);
     }
   }
 

@@ -13,7 +13,6 @@ const causes: Readonly<Record<string, string>> = {
   ttl_group_full: "the group is full",
   key_too_long: "the name of the group is too long",
   forbidden: "the permission to write the group is missing",
-  upgrade_pending: "the cluster runs a release without TTL groups",
 };
 
 /** Number of created groups that an import remembers. */

@@ -5,7 +5,6 @@
 import { Supervisor, type WatchdogOrder, type WatchdogReport } from "./supervisor.ts";
 
 // A command that kills processes by name must not kill the watchdog together with `flotilla`.
-// The name is that of earlier releases, because scripts may look for it.
 process.title = "claim-guard";
 // The watchdog ends after `flotilla` and the program, even if a service manager signals them all.
 for (const signal of ["SIGINT", "SIGTERM", "SIGHUP", "SIGQUIT"]) {

@@ -1,9 +1,7 @@
 """Locks and queues."""
 
 import asyncio
-import functools
 import math
-import re
 import threading
 import time
 from contextlib import asynccontextmanager, contextmanager
@@ -181,15 +179,9 @@ def test_a_lock_refuses_a_generator_behind_another_decorator(key):
         assert list(client.lock(key)(lambda: (each for each in "a"))()) == ["a"]
 
 
-@pytest.mark.parametrize("has_keep", [True, False])
-def test_a_job_that_is_written_back_keeps_its_time(proxy, key, has_keep, monkeypatch):
-    if not has_keep:
-        # The node then refuses the word, as release 0.5.0 does.
-        note = proxy._note
-        spoil = functools.partial(re.sub, rb'(delay[=":]+)keep', rb"\1kept")
-        monkeypatch.setattr(proxy, "_note", lambda piece: spoil(note(piece)))
+def test_a_job_that_is_written_back_keeps_its_time(key):
     at = datetime.now(UTC) + timedelta(hours=2)
-    with flotilla.Client(proxy.url) as client:
+    with flotilla.Client() as client:
         job = client.enqueue(key + "/", "old", at=at)
         ways = [
             lambda _: client.update([job], lambda _: [Put(job, "new")]),
@@ -201,8 +193,6 @@ def test_a_job_that_is_written_back_keeps_its_time(proxy, key, has_keep, monkeyp
             way(client.get(job).revision)
             assert client.get(job).version == version
             assert next(iter(client.jobs(key + "/"))).delay > timedelta(hours=1)
-        copies = sum(bool(re.search(rb"delay\W+\d+ms", piece)) for piece in proxy.requests)
-        assert copies == (0 if has_keep else len(ways))
         with pytest.raises(flotilla.NotDoneError, match="expire"):
             client.put(job, "new", if_revision=client.get(job).revision, ttl=60)
         with pytest.raises(ValueError, match="time zone"):

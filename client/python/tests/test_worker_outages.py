@@ -228,27 +228,6 @@ def test_a_wait_for_a_lock_or_a_job_goes_on_after_a_stop(connect, mock):
             assert (held.is_held, stops) == (True, [])
 
 
-def test_a_node_that_hands_out_only_single_jobs_gets_single_takes(kind, mock):
-    counts = []
-
-    def refuse(route, query):
-        counts.extend([query["count"]] if "count" in query else [])
-        if route == "POST /v1/combined":
-            return problem("bad_request", 400)
-        return "count" in query and problem("unknown_parameter", 400)
-
-    mock.fault = refuse
-    client = {"endpoints": mock.url}
-    work(
-        kind,
-        "q/",
-        lambda _job, stop: mock.finished > 9 and stop.set(),
-        client=client,
-        concurrency=4,
-    )
-    assert counts == ["4"]
-
-
 def test_a_release_that_outlasts_its_call_is_repeated(mock):
     released = threading.Event()
     closed = problem("writes_closed", 503, retryable=True)

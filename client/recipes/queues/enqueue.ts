@@ -1,5 +1,4 @@
 import { randomName } from "../../base/encoding.ts";
-import { NotDoneError, nullOn } from "../../base/errors.ts";
 import { keyBytes, type Value } from "../../base/values.ts";
 import { putValue } from "../../calls/keys/put.ts";
 import type { StreamedValue } from "../../calls/large/source.ts";
@@ -29,13 +28,7 @@ export async function enqueue(
 async function firstKey(caller: Caller, prefix: string, name: string, options: PutOptions) {
   const path = queuePath(prefix, { name_only: true });
   const request = { method: "PUT", path, kind: "write", key: keyBytes(prefix) } as const;
-  const answer = await caller
-    .call({ ...request, body: keyBytes(name) }, options)
-    .catch(nullOn("method_not_allowed"));
-  if (answer === null) {
-    const message = "this node cannot add a job only once: upgrade it, or omit the idempotency key";
-    throw new NotDoneError({ code: "upgrade_pending", message });
-  }
+  const answer = await caller.call({ ...request, body: keyBytes(name) }, options);
   return text(parseDocument(answer.body)["key"]);
 }
 

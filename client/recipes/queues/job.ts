@@ -142,8 +142,8 @@ export class Job extends Lock {
   /** Waits for a request that would finish a job. Every such request must pass through here. */
   static async awaitFinish<Result>(job: Job, request: Promise<Result>): Promise<Result> {
     if (!(#isCommitted in (job as object))) {
-      // The job comes from another copy of the client. An older one lacks this function.
-      return (job.constructor as Partial<typeof Job>).awaitFinish?.(job, request) ?? request;
+      // The job comes from another copy of the client.
+      return (job.constructor as typeof Job).awaitFinish(job, request);
     }
     job.#unsureFinishes += 1;
     try {
@@ -232,7 +232,7 @@ export class Job extends Lock {
       if (next === null || !hasCode(refusal, "bad_request")) {
         throw refusal;
       }
-      // The cluster is too old, or there is no place for dead letters. The attempt still counts.
+      // There is no place for dead letters. The attempt still counts.
       const wish = JSON.stringify(next);
       warn(`${this.name} fails in the usual way, because ${wish} was refused: ${refusal.message}`);
     }

@@ -1,7 +1,6 @@
 /** The requests that take and finish a job. */
 import { isText, lockKey } from "../../base/binary-keys.ts";
 import { randomName } from "../../base/encoding.ts";
-import { hasCode } from "../../base/errors.ts";
 import { now } from "../../base/time.ts";
 import { decodeUtf8, keyBytes, type Entry } from "../../base/values.ts";
 import { perCohort } from "../../connection/cohort.ts";
@@ -52,8 +51,6 @@ export type FinishKind = "write" | "repeatable";
 
 /** A node grants at most this many jobs to one request. */
 const countMax = 100;
-/** Time for which takes go alone after a node has refused to combine them. */
-const aloneMs = 60_000;
 /** Time after the end of its wait in which a request may still claim a job. */
 const lateClaimMs = 1000;
 
@@ -68,8 +65,7 @@ export class QueueRequests {
   readonly #batchers = new Map<string, TakeBatcher<GrantedJob>>();
   /** By prefix. */
   readonly #lost = new Map<string, LostTakes>();
-  #aloneUntilMs = 0;
-  /** Older nodes refuse a whole combined request that has a finish. */
+  /** Whether the client has taken several jobs at once, whose finishes should go together. */
   #combinesFinishes = false;
 
   private constructor(caller: Caller) {
@@ -115,7 +111,7 @@ export class QueueRequests {
     const batcher = new TakeBatcher({
       send: (count, ask) => this.#send(take, count, ask),
       giveBack: ({ lock }) => releaseLock(this.#caller, lock, releaseMsMin),
-      countMax: () => (this.#caller.combines && now() >= this.#aloneUntilMs ? countMax : 1),
+      countMax: () => (this.#caller.combines ? countMax : 1),
       waitMsMax: waitMsFor(take.ttlMs),
       onRequest: (work) => this.#caller.beforeClose(work),
       onEmpty: () => this.#batchers.delete(name),
@@ -156,12 +152,7 @@ export class QueueRequests {
         // A proxy may have replaced the answer of a node.
         await afterLoss();
       }
-      if (count === 1 || !refusesCount(error)) {
-        throw error;
-      }
-      this.#aloneUntilMs = now() + aloneMs;
-      this.#combinesFinishes = false;
-      return [];
+      throw error;
     }
   }
 
@@ -212,8 +203,4 @@ function grantedJobOf(document: wire.Document, owner: string): Pick<GrantedJob, 
       lastError: optionalText(document["last_error"]),
     },
   };
-}
-
-function refusesCount(error: unknown): boolean {
-  return hasCode(error, "unknown_parameter") && error.problem["parameter"] === "count";
 }

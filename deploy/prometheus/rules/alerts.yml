@@ -86,11 +86,10 @@ groups:
       - alert: FlotillaFailoverSlow
         # Counts outages from 3 to 10 seconds. Longer outages are usually caused by the loss of a
         # majority, for which FlotillaQuorumLost fires. The histogram also counts a node that was
-        # cut off, so a new leader must confirm it, unless a node's release does not measure that.
+        # cut off, so a new leader must confirm it.
         expr: >-
           sum by (job, namespace, cluster) (increase(flotilla_shard_leaderless_seconds_bucket{le=~"10(.0)?"}[15m])) - sum by (job, namespace, cluster) (increase(flotilla_shard_leaderless_seconds_bucket{le=~"3(.0)?"}[15m])) > 1
-          unless on (job, namespace, cluster) (max by (job, namespace, cluster) (max_over_time(flotilla_slowest_failover_seconds[15m])) <= 3
-          unless on (job, namespace, cluster) (flotilla_build_info unless on (job, namespace, cluster, instance) flotilla_slowest_failover_seconds))
+          unless on (job, namespace, cluster) max by (job, namespace, cluster) (max_over_time(flotilla_slowest_failover_seconds[15m])) <= 3
         for: 1m
         labels:
           severity: warning

@@ -527,11 +527,11 @@ tests:
       - { series: 'up{job="kv",instance="n3"}', values: "1x5 stale" }
       - { series: 'flotilla_build_info{job="kv",instance="n3"}', values: "1x5 stale" }
       - {
-          series: 'flotilla_cluster_members{job="kv",instance="n1",state="connected"}',
+          series: 'flotilla_cluster_voters{job="kv",instance="n1",state="connected"}',
           values: "3x5 1x9 stale",
         }
       - {
-          series: 'flotilla_cluster_members{job="kv",instance="n1",state="disconnected"}',
+          series: 'flotilla_cluster_voters{job="kv",instance="n1",state="disconnected"}',
           values: "0x5 2x9 stale",
         }
       - { series: 'flotilla_peer_up{job="kv",instance="n1",peer="n2"}', values: "1x5 0x9 stale" }
@@ -562,11 +562,11 @@ tests:
       - { series: 'up{job="kv",instance="n3"}', values: "1x5 0x30" }
       - { series: 'flotilla_build_info{job="kv",instance="n3"}', values: "1x5 stale" }
       - {
-          series: 'flotilla_cluster_members{job="kv",instance="n1",state="connected"}',
+          series: 'flotilla_cluster_voters{job="kv",instance="n1",state="connected"}',
           values: "3x5 1x9 2x15",
         }
       - {
-          series: 'flotilla_cluster_members{job="kv",instance="n1",state="disconnected"}',
+          series: 'flotilla_cluster_voters{job="kv",instance="n1",state="disconnected"}',
           values: "0x5 2x9 1x15",
         }
     promql_expr_test:
@@ -591,19 +591,19 @@ tests:
       - { series: 'up{job="kv",instance="n3"}', values: "1x30" }
       - { series: 'flotilla_build_info{job="kv",instance="n3"}', values: "1x30" }
       - {
-          series: 'flotilla_cluster_members{job="kv",instance="n1",state="connected"}',
+          series: 'flotilla_cluster_voters{job="kv",instance="n1",state="connected"}',
           values: "2x30",
         }
       - {
-          series: 'flotilla_cluster_members{job="kv",instance="n1",state="disconnected"}',
+          series: 'flotilla_cluster_voters{job="kv",instance="n1",state="disconnected"}',
           values: "1x30",
         }
       - {
-          series: 'flotilla_cluster_members{job="kv",instance="n3",state="connected"}',
+          series: 'flotilla_cluster_voters{job="kv",instance="n3",state="connected"}',
           values: "1x30",
         }
       - {
-          series: 'flotilla_cluster_members{job="kv",instance="n3",state="disconnected"}',
+          series: 'flotilla_cluster_voters{job="kv",instance="n3",state="disconnected"}',
           values: "2x30",
         }
       - { series: 'flotilla_peer_up{job="kv",instance="n1",peer="n3"}', values: "0x30" }
@@ -622,11 +622,11 @@ tests:
       - { series: 'up{job="kv",instance="n3"}', values: "1x5 0x30" }
       - { series: 'flotilla_build_info{job="kv",instance="n3"}', values: "1x5 stale" }
       - {
-          series: 'flotilla_cluster_members{job="kv",instance="n1",state="connected"}',
+          series: 'flotilla_cluster_voters{job="kv",instance="n1",state="connected"}',
           values: "3x5 stale",
         }
       - {
-          series: 'flotilla_cluster_members{job="kv",instance="n1",state="disconnected"}',
+          series: 'flotilla_cluster_voters{job="kv",instance="n1",state="disconnected"}',
           values: "0x5 stale",
         }
       - { series: 'flotilla_peer_up{job="kv",instance="n1",peer="n2"}', values: "1x5 stale" }

@@ -365,23 +365,6 @@ tests:
         eval_time: 10m
         exp_samples: []
 
-  - name: A failover is slow although only a node of 0.7.0 can have won it
-    interval: 15s
-    input_series:
-      - { series: 'flotilla_build_info{job="kv",instance="n1"}', values: "1x45" }
-      - { series: 'flotilla_build_info{job="kv",instance="n2"}', values: "1x45" }
-      - { series: 'flotilla_slowest_failover_seconds{job="kv",instance="n1"}', values: "0x45" }
-      - series: 'flotilla_shard_leaderless_seconds_bucket{job="kv",instance="n1",le="3"}'
-        values: "0x45"
-      - series: 'flotilla_shard_leaderless_seconds_bucket{job="kv",instance="n1",le="10"}'
-        values: "0x20 8x24"
-      - series: 'flotilla_shard_leaderless_seconds_bucket{job="kv",instance="n1",le="+Inf"}'
-        values: "0x20 8x24"
-    promql_expr_test:
-      - expr: count by (job) (ALERTS{alertname="FlotillaFailoverSlow",alertstate="firing"})
-        eval_time: 10m
-        exp_samples: [{ labels: '{job="kv"}', value: 1 }]
-
   - name: A majority that has died while Prometheus was down is an outage
     interval: 15s
     input_series:
@@ -446,3 +429,13 @@ tests:
       - expr: flotilla:availability:ratio + 0
         eval_time: 4m
         exp_samples: [{ labels: '{job="kv"}', value: 0 }]
+
+  - name: The job that readers have left is not a lost cluster
+    interval: 1m
+    input_series:
+      - { series: 'up{job="readers",instance="r1"}', values: "1x2 stale" }
+      - { series: 'flotilla_build_info{job="readers",instance="r1"}', values: "1x2 stale" }
+      - series: 'flotilla_node_role{job="readers",instance="r1",role="reader"}'
+        values: "1x2 stale"
+    promql_expr_test:
+      - { expr: ALERTS, eval_time: 10m, exp_samples: [] }

@@ -22,22 +22,19 @@ groups:
         expr: >-
           max by (job, namespace, cluster) (timestamp(flotilla_build_info) unless on (job, namespace, cluster, instance) flotilla_node_role{role="reader"} == 1)
           or max by (job, namespace, cluster) (last_over_time(flotilla:last_voter_scrape:timestamp_seconds[7d])) > time() - 7 * 86400
-      # The same for any node. This rule must not read its own results: those of earlier releases
-      # have only the label job, and would look like a cluster that has lost its targets.
+      # The same for any node. It ends when only readers were scraped, and their job vanishes.
       - record: flotilla:last_scrape:timestamp_seconds
         expr: >-
           max by (job, namespace, cluster) (timestamp(flotilla_build_info)) or flotilla:last_voter_scrape:timestamp_seconds
 
       # The nodes' own view, which does not depend on the targets of Prometheus: whether any node
-      # reaches each node, and the largest share of the voting nodes that one node reaches. Earlier
-      # releases have no readers, and report only their members.
+      # reaches each node, and the largest share of the voting nodes that one node reaches.
       - record: flotilla:peer_up:max
         expr: >-
           max by (job, namespace, cluster, instance) (label_replace(max by (job, namespace, cluster, peer) (flotilla_peer_up), "instance", "$1", "peer", "(.*)"))
       - record: flotilla:connected_nodes:ratio
         expr: >-
           max by (job, namespace, cluster) (flotilla_cluster_voters{state="connected"}) / max by (job, namespace, cluster) (sum by (job, namespace, cluster, instance) (flotilla_cluster_voters))
-          or max by (job, namespace, cluster) (flotilla_cluster_members{state="connected"}) / max by (job, namespace, cluster) (sum by (job, namespace, cluster, instance) (flotilla_cluster_members))
 
       - record: flotilla:http_requests:rate1m
         expr: sum by (job, namespace, cluster, method) (rate(flotilla_http_requests_total[1m]))

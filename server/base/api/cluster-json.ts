@@ -16,7 +16,7 @@ import { isAfterPromotion, isClosedForWrites } from "../../../storage/commands/c
 export function jsonCluster(
   view: ClusterView,
   { mark, closure }: Pick<Restores<unknown>, "mark" | "closure">,
-): ClusterBody {
+): Omit<ClusterBody, "flotilla_version"> {
   const place = placeOf(mark);
   return {
     cluster_id: view.clusterId,
@@ -71,7 +71,7 @@ function withApiNames(load: NodeLoad) {
     disk: disk && { ...disk, isLow: disk.isLow, neededBytes: disk.neededBytes },
     reads: { latencyBuckets: load.reads.buckets },
     writes: { latencyBuckets: load.writes.buckets },
-    failed: load.failed && { latencyBuckets: load.failed.buckets },
+    failed: { latencyBuckets: load.failed.buckets },
   };
 }
 

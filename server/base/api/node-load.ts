@@ -41,13 +41,13 @@ export interface NodeLoad {
   readonly reads: WorkCount;
   readonly writes: WorkCount;
   /** Operations that ended with a status of 5xx. */
-  readonly failed?: WorkCount;
+  readonly failed: WorkCount;
   /** The addresses at which the node serves namespaces to clients of etcd, if it has any. */
   readonly etcd?: readonly { readonly namespace: string; readonly address: string }[];
   /** The report for GET /v1/health, if it was asked for. */
   readonly report?: unknown;
   /** The release that the node runs. */
-  readonly version?: string;
+  readonly version: string;
   /** The replicas whose keys are counted, if they were asked for. */
   readonly sizes?: readonly ShardSize[];
   /** The usage by user, if it was asked for. */
@@ -127,9 +127,9 @@ const isLoad = object({
   disk: nullable(object({ sizeBytes: number, freeBytes: number })),
   reads: isWork,
   writes: isWork,
-  failed: optional(isWork),
+  failed: isWork,
   etcd: optional(list(object({ address: string }))),
-  version: optional(string),
+  version: string,
   sizes: optional(list(object({ shard: number, keys: number, bytes: number }))),
   usage: optional(list(object({ user: string, total: isUsage, perSecond: isUsage }))),
 });

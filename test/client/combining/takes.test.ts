@@ -120,17 +120,6 @@ test("the job of a taker that has left goes back, and the other takers keep thei
   await Promise.all(jobs.map((job) => job.finish()));
 });
 
-test("takes go alone if a node does not know `count`", async (context) => {
-  const refusal = { code: "unknown_parameter", parameter: "count", applied: "no" };
-  const { client, counts, others } = await scene(context, 3, async ({ url }, pass) =>
-    url.includes("count=") ? answer(400, refusal) : pass(),
-  );
-  const jobs = await Promise.all(times(3, () => client.take(queue, { wait: 0 })));
-  await Promise.all(jobs.map((job) => job.finish()));
-  assert.deepEqual(counts, [3, 1, 1, 1]);
-  assert.ok(!others.includes("POST combined"));
-});
-
 for (const [how, lose] of Object.entries({
   "a broken connection": () => Promise.reject(new Error("reset")),
   "a proxy's 502": async () => answer(502, {}),

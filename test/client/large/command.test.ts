@@ -69,7 +69,6 @@ test("the command and large values", async (context) => {
   await context.test("export and import carry the value, and notice damage", async () => {
     await passes("flotilla export a/ > all && flotilla import all --prefix b/");
     const lines = await linesOf("all");
-    // Earlier releases refuse a line without a value.
     assert.deepEqual(
       lines.filter((line) => "value" in line).map(({ key }) => key),
       ["a/small"],

@@ -1,4 +1,3 @@
-import { hasFeature, newestFeatureLevel } from "../../../../cluster/feature-level.ts";
 import { counted } from "../../../../cluster/plural.ts";
 import { namespaceDefaults } from "../../../../cluster/sharding/namespaces.ts";
 import {
@@ -6,7 +5,6 @@ import {
   namespaceLimits,
   wrongSize,
 } from "../../../../storage/backup/records/namespace-records.ts";
-import { askCluster } from "../../../calls/admin/cluster-view.ts";
 import { NamespaceAdmin } from "../../../calls/admin/namespaces.ts";
 import type { Caller } from "../../../connection/caller.ts";
 import { Exit, exitCodes } from "../../base/failure.ts";
@@ -91,11 +89,7 @@ export class NamespaceImport {
 
   /** Reads all keys and leases, and throws unless the namespace can hold them. */
   async #check(snapshot: EtcdSnapshot): Promise<void> {
-    // If the level cannot be read, the namespace itself refuses a lease with too many keys.
-    const cluster = await askCluster(this.#caller).catch(() => null);
-    const usage = new NamespaceUsage(
-      hasFeature(cluster?.feature_level ?? newestFeatureLevel, "long_deletions"),
-    );
+    const usage = new NamespaceUsage();
     // A client may hold a lease that has no key yet.
     const ids = await snapshot.leaseIds();
     usage.checkLeases(ids.length);
@@ -160,29 +154,14 @@ const mebibyte = 1024 * 1024;
 /** Adds up the keys of an etcd, and throws if a namespace could not hold them. */
 export class NamespaceUsage {
   #bytes = 0;
-  readonly #keysOfLease = new Map<bigint, number>();
-  readonly #keysOfLeaseMax: number;
 
-  constructor(hasLargeLeases = false) {
-    this.#keysOfLeaseMax = hasLargeLeases ? Infinity : namespaceLimits.touchedKeys;
-  }
-
-  /** Counts a key. Throws if it is too large, or one too many for its lease. */
+  /** Counts a key. Throws if it is too large. */
   add(key: EtcdKey): void {
     const reason = wrongSize(key);
     if (reason !== null) {
       throw refusal(reason, "Delete that key in etcd");
     }
     this.#bytes += bytesOfVersion(key);
-    const count = (this.#keysOfLease.get(key.lease) ?? 0) + 1;
-    this.#keysOfLease.set(key.lease, count);
-    if (key.lease !== 0n && count > this.#keysOfLeaseMax) {
-      const id = key.lease.toString(16).padStart(16, "0");
-      throw refusal(
-        `the lease ${id} has more than the ${namespaceLimits.touchedKeys} keys that a namespace accepts for one lease`,
-        `Spread its keys over more leases, or delete them with \`etcdctl lease revoke ${id}\``,
-      );
-    }
   }
 
   /** Throws if a namespace cannot have so many leases. */

@@ -12,7 +12,7 @@
 {{- .Values.token.existingSecret | default (include "flotilla.name" .) -}}
 {{- end -}}
 
-{{/* `helm upgrade --reuse-values` from 0.3.0 lacks newer values, so templates give their defaults. */}}
+{{/* `helm upgrade --reuse-values` can lack values, so templates give their defaults. */}}
 {{- define "flotilla.account" -}}
 {{- (.Values.serviceAccount).name | default (include "flotilla.name" .) -}}
 {{- end -}}

@@ -27,7 +27,7 @@ function jsonInterval({ ageMs, durationMs, reads, writes, failed }: LoadInterval
     duration_ms: durationMs,
     reads: { latency_buckets: reads.buckets },
     writes: { latency_buckets: writes.buckets },
-    ...(failed && { failed: { latency_buckets: failed.buckets } }),
+    failed: { latency_buckets: failed.buckets },
   };
 }
 

@@ -79,8 +79,6 @@ class Cluster:
         self.current = rng.randrange(len(urls))
         #: Seconds that the last successful attempt of a change without a wait has taken.
         self.change_seconds = 0.0
-        #: When the cluster has last refused to keep a delay.
-        self.keep_refused = -float("inf")
         #: When the refusal of a watch was last logged. A client may have thousands of them.
         self.refusal_logged = -float("inf")
         self._process = this_process()

@@ -12,7 +12,6 @@ from typing import Literal, cast
 
 from . import keys
 from .calls import Cluster, Request, call, checked_name, combined, this_process
-from .delays import time_text
 from .errors import (
     FlotillaError,
     LockLostError,
@@ -44,6 +43,7 @@ from .values import (
     key_of,
     key_text,
     seconds,
+    time_text,
     value_json,
     value_of,
 )
@@ -653,13 +653,7 @@ def _first_key(
     """Proposes a name, and returns the key that the first call with this idempotency key got."""
     query = {"key64": key64(prefix), "name_only": "true"}
     request = Request("PUT", "/v1/queues", query, body=name.encode()).once(idempotency_key)
-    try:
-        document = (yield from call(cluster, request, timeout)).json()
-        if not document.keys() & {"key", "key64"}:
-            raise OutcomeUnknownError("the answer does not come from a Flotilla node", "bad_answer")
-        return key_of(document)
-    except FlotillaError as error:
-        if error.code != "method_not_allowed":
-            raise
-    message = "this node cannot add a job only once: upgrade it, or omit the idempotency_key"
-    raise NotDoneError(message, "upgrade_pending")
+    document = (yield from call(cluster, request, timeout)).json()
+    if not document.keys() & {"key", "key64"}:
+        raise OutcomeUnknownError("the answer does not come from a Flotilla node", "bad_answer")
+    return key_of(document)

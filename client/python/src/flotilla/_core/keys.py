@@ -5,7 +5,6 @@ import os
 from datetime import datetime
 
 from .calls import TEST_SCOPE, Cluster, Request, call
-from .delays import put_keeping_delay, time_text
 from .errors import NotDoneError, NotFoundError
 from .pages import Pages
 from .steps import Emit, Flow, Plan
@@ -27,6 +26,7 @@ from .values import (
     key64,
     key_of,
     seconds,
+    time_text,
     ttl_text,
     type_of,
     value_bytes,
@@ -85,7 +85,7 @@ def put(
     headers = {"content-type": type_of(value, content_type), **write_headers(if_revision, fence)}
     request = Request("PUT", "/v1/kv", query, headers, value_bytes(value), members=("revision",))
     request = request.once(idempotency_key)
-    return written_of((yield from put_keeping_delay(cluster, key, request, timeout)))
+    return written_of((yield from call(cluster, request, timeout)).json())
 
 
 def delete(

@@ -2,8 +2,7 @@
 
 import hashlib
 
-from .calls import SILENCE_MIN, Attempts, Cluster, Request, failure_of, target
-from .delays import put_keeping_delay
+from .calls import SILENCE_MIN, Attempts, Cluster, Request, call, failure_of, target
 from .errors import Failure, NotDoneError, OutcomeUnknownError
 from .runtime import monotonic
 from .steps import Answer, Emit, Flow, Plan, Read, Send, Upload
@@ -46,7 +45,7 @@ def upload(
     headers = {"content-type": type_of(source, content_type), **write_headers(if_revision, fence)}
     request = Request("PUT", "/v1/kv", query, headers, source, members=("revision",))
     request = request.once(idempotency_key)
-    document = yield from put_keeping_delay(cluster, key, request, timeout)
+    document = (yield from call(cluster, request, timeout)).json()
     if "large" in document and document["large"]["sha256"] != source.sha256:
         message = "the cluster has stored other bytes than those that were sent"
         raise OutcomeUnknownError(message, "digest_mismatch")

@@ -3,10 +3,8 @@
 import os
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
-from typing import TypeVar
 
 from .calls import FINAL_CODES, Cluster, Request, call
-from .delays import keeping_delays
 from .errors import Failure, FlotillaError, NotDoneError, OutcomeUnknownError
 from .latches import Latch
 from .operations import (
@@ -24,8 +22,6 @@ from .operations import (
 from .runtime import monotonic, rng
 from .steps import Plan, Sleep
 from .values import Document, Duration, Entry, Fence, Key, key_bytes, write_headers
-
-T = TypeVar("T")
 
 _BATCH_ROUNDS_MAX = 5
 #: A cluster counts as overloaded if a read and the write after it both take so long.
@@ -46,14 +42,10 @@ def batch(
     given = list(operations)
     if not given:
         return []
-
-    def send(documents: list[Document]) -> Plan[list[Result | FlotillaError]]:
-        request = _post("/v1/batch", {"operations": documents}, fence)
-        if not all(isinstance(each, Get) for each in given):
-            request = request.once(idempotency_key)
-        return (yield from run_batch(cluster, given, request, timeout))
-
-    return (yield from _keeping_delays(cluster, given, [], send, timeout))
+    request = batch_request(given, fence)
+    if not all(isinstance(each, Get) for each in given):
+        request = request.once(idempotency_key)
+    return (yield from run_batch(cluster, given, request, timeout))
 
 
 def batch_request(operations: Sequence[Operation], fence: Fence | None) -> Request:
@@ -138,23 +130,18 @@ def _txn(
     """Like `txn`. With the client's name as a `rival`, also returns the number of its rivals."""
     then = list(success)
     otherwise = list(failure)
-    conditions = list(compare)
-    others = {
-        "compare": [compare_json(each) for each in conditions],
+    body = {
+        "compare": [compare_json(each) for each in compare],
+        "success": [operation_json(each) for each in then],
         "failure": [operation_json(each) for each in otherwise],
     }
-
-    def send(documents: list[Document]) -> Plan[Document]:
-        body = {"compare": others["compare"], "success": documents, "failure": others["failure"]}
-        request = _post("/v1/txn", body, fence)
-        if rival is not None:
-            request = replace(request, headers={**request.headers, "flotilla-rival": rival})
-        # With an idempotency key, even a read would need an entry in the log.
-        if not all(isinstance(each, Get) for each in then + otherwise):
-            request = request.once(idempotency_key)
-        return (yield from call(cluster, request, timeout)).json()
-
-    document = yield from _keeping_delays(cluster, then, conditions, send, timeout)
+    request = _post("/v1/txn", body, fence)
+    if rival is not None:
+        request = replace(request, headers={**request.headers, "flotilla-rival": rival})
+    # With an idempotency key, even a read would need an entry in the log.
+    if not all(isinstance(each, Get) for each in then + otherwise):
+        request = request.once(idempotency_key)
+    document = (yield from call(cluster, request, timeout)).json()
     ran = zip(then if document["succeeded"] else otherwise, document["results"], strict=True)
     results = [result_of(operation, result) for operation, result in ran]
     result = TxnResult(document["succeeded"], int(document["revision"]), results)
@@ -268,38 +255,6 @@ def _commit(
     except OutcomeUnknownError as error:
         error.idempotency_key = None  # Another call would read again, and be another request.
         raise
-
-
-def _keeping_delays(
-    cluster: Cluster,
-    operations: Sequence[Operation],
-    compare: Sequence[Compare],
-    send: Callable[[list[Document]], Plan[T]],
-    timeout: Duration | None,
-) -> Plan[T]:
-    """Sends operations in their JSON form. Puts that require an unchanged key keep its delay."""
-    documents = [operation_json(each) for each in operations]
-    compared = {key_bytes(each.key) for each in compare if _is_unchanged(each)}
-    keys = {
-        at: each.key
-        for at, each in enumerate(operations)
-        if isinstance(each, Put)
-        and each.delay is None
-        and each.at is None
-        and (each.if_revision or key_bytes(each.key) in compared)
-    }
-
-    def send_with(members: Sequence[Document]) -> Plan[T]:
-        added = dict(zip(keys, members, strict=True))
-        return send([{**each, **added.get(at, {})} for at, each in enumerate(documents)])
-
-    return (yield from keeping_delays(cluster, list(keys.values()), send_with, timeout))
-
-
-def _is_unchanged(compare: Compare) -> bool:
-    is_counter = compare.target in ("revision", "version")
-    is_read = compare.value != 0 if is_counter else compare.target in ("value", "number")
-    return compare.op == "=" and is_read
 
 
 def _post(path: str, body: Document, fence: Fence | None) -> Request:

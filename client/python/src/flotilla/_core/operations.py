@@ -4,7 +4,6 @@ from dataclasses import KW_ONLY, dataclass
 from datetime import datetime
 from typing import Literal, TypeAlias
 
-from .delays import time_text
 from .errors import OutcomeUnknownError
 from .values import (
     Document,
@@ -19,6 +18,7 @@ from .values import (
     integer_text,
     key64,
     key_text,
+    time_text,
     ttl_text,
     type_of,
     value_json,

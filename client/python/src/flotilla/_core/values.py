@@ -5,7 +5,7 @@ import math
 import operator
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 from typing import Any, Literal, Protocol, TypeAlias, get_args
 from urllib.parse import quote
 
@@ -121,6 +121,16 @@ def consistency_text(consistency: str | None, allowed: object = Consistency) -> 
     if consistency not in (None, *levels, last):
         raise ValueError(f"the consistency is {', '.join(levels)} or {last}, not {consistency!r}")
     return consistency
+
+
+def time_text(at: datetime | None) -> str | None:
+    if at is None:
+        return None
+    if not isinstance(at, datetime):
+        raise TypeError(f"at is a datetime, not {type(at).__name__}")
+    if at.utcoffset() is None:
+        raise ValueError("at needs a time zone; astimezone() adds the local one")
+    return at.astimezone(UTC).isoformat()
 
 
 def ttl_text(ttl: Ttl | None) -> str | None:

@@ -19,8 +19,6 @@ from .values import Duration, Key, key_bytes, key_text, seconds
 _CONCURRENCY_MAX = 1000
 #: The most jobs that a node hands out in one answer.
 _COUNT_MAX = 100
-#: Time for which a worker takes single jobs after a node has refused to hand out several.
-_SINGLE_SECONDS = 60.0
 _POLL_SECONDS_MIN = 0.05
 _POLL_SECONDS_MAX = 1.0
 _FINISH_SECONDS = 60.0
@@ -72,11 +70,9 @@ class Worker:
         self._outages = Outages(cluster, f"the worker of {key_text(prefix)!r}")
         self._can_observe_stop = options.stop is None or job_code.observe(options.stop)
         self._bystanders = {threading.main_thread().ident, threading.get_ident()}
-        #: The number of takes in progress.
-        self.takes = 0
+        self.is_taking = False
         self._reserved = 0
         self._running = 0
-        self._single_end = float("-inf")
         self._look = _POLL_SECONDS_MIN
         self._was_empty = False
         self._is_ending = False
@@ -96,23 +92,16 @@ class Worker:
         self._is_ending = True
 
     def reserve(self) -> int:
-        """Returns the number of jobs for a take that must start now, or 0.
-
-        One take serves all free slots. If nodes hand out only single jobs, each slot has its own.
-        """
+        """Returns the number of jobs for a take that must start now, or 0. It serves all slots."""
         count = min(self.slots - self._reserved - self._running, _COUNT_MAX)
-        if monotonic() < self._single_end:
-            count = min(count, 1)
-        elif self.takes > 0:
+        if count == 0 or self.is_taking or self.is_stopped():
             return 0
-        if count == 0 or self.is_stopped():
-            return 0
-        self.takes += 1
+        self.is_taking = True
         self._reserved += count
         return count
 
     def take_ended(self, reserved: int, taken: int) -> None:
-        self.takes -= 1
+        self.is_taking = False
         self._reserved -= reserved
         self._running += taken
 
@@ -126,9 +115,7 @@ class Worker:
             if not taken and self._options.until_empty:
                 yield from self._end_if_empty()
         except FlotillaError as error:
-            if error.code == "unknown_parameter" and count > 1:
-                self._single_end = monotonic() + _SINGLE_SECONDS
-            elif not self.is_stopped():
+            if not self.is_stopped():
                 yield from self._outages.wait_out(error)
             return []
         self._outages.end()

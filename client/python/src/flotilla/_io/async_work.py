@@ -61,7 +61,7 @@ class AsyncWork(Generic[J]):
             self._start(self._waiting, self._await_stop(stop))
         try:
             while not worker.is_stopped():
-                while reserved := worker.reserve():
+                if reserved := worker.reserve():
                     self._start(self._waiting, self._take(reserved))
                 await self._changed.wait()
                 self._changed.clear()

@@ -64,8 +64,8 @@ class Work(Generic[J]):
         try:
             for _ in range(count):
                 threads.submit(self._serve_all)
-            while not worker.is_stopped() or worker.takes > 0:
-                while reserved := worker.reserve():
+            while not worker.is_stopped() or worker.is_taking:
+                if reserved := worker.reserve():
                     start_thread(functools.partial(self._take, reserved))
                 self._handle_events()
         finally:

@@ -123,7 +123,6 @@ function base64url(text) {
 
 /**
  * @typedef {object} StreamOptions
- * @property {string} [olderPath] used if a node of an earlier release refuses the path
  * @property {() => void} [onRestart] if set, each connection calls it and gets all events again
  * @property {Record<string, string>} [sent] additional headers
  * @property {() => void} [onBreak] called when the connection has ended or was refused
@@ -140,7 +139,7 @@ function base64url(text) {
  * @param {StreamOptions} [options]
  * @returns {{ close: () => void }}
  */
-export function openStream(path, onEvent, { olderPath, onRestart, onBreak, sent } = {}) {
+export function openStream(path, onEvent, { onRestart, onBreak, sent } = {}) {
   const closing = new AbortController();
   let lastId = "";
   let silence = 0;
@@ -150,12 +149,7 @@ export function openStream(path, onEvent, { olderPath, onRestart, onBreak, sent 
     /** @type {Record<string, string>} */
     const headers = { ...sent, ...(lastId === "" || onRestart ? {} : { "last-event-id": lastId }) };
     silence = setTimeout(() => broken.abort(), silenceMs);
-    const { body } = await request(path, { headers, signal }).catch((error) => {
-      if (olderPath !== undefined && error instanceof ApiError && error.status === 400) {
-        return request(olderPath, { headers, signal });
-      }
-      throw error;
-    });
+    const { body } = await request(path, { headers, signal });
     onRestart?.();
     const reader = body?.pipeThrough(new TextDecoderStream()).getReader();
     let rest = "";

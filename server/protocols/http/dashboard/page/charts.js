@@ -24,7 +24,6 @@ let span = spans[0];
 let isSpanSet = false;
 /** Steps that a node may lack without a remark, because nodes never start at the same moment. */
 const lackedStepsMax = 2;
-const earlierRelease = "Nodes of an earlier release count failed operations as reads and writes.";
 const font = "12px system-ui, sans-serif";
 
 /** A line chart with a legend. It is redrawn when `data` is set. */
@@ -279,7 +278,6 @@ export function charts(redraw) {
       ${chart({ title: "Duration of reads and writes", unit: "ms", times, lines: latency })}
     </div>
     ${remark === "" ? nothing : html`<p class="hint chart-remark">${remark}</p>`}
-    ${hidesFailures(state.loads) ? html`<p class="hint chart-remark">${earlierRelease}</p>` : nothing}
   `;
 }
 

@@ -74,9 +74,7 @@ function sizeFigures(cluster) {
       (each) => !state.sizes.has(each.shard) && leaderOf(each, cluster) === null,
     );
     const progress = `counting: ${state.sizes.size} of ${plural(shards.length, "shard")}`;
-    const figure = unknown(
-      state.lacksSizes ? "needs a newer release" : isStuck ? "needs a leader" : progress,
-    );
+    const figure = unknown(isStuck ? "needs a leader" : progress);
     return { Keys: figure, Data: figure };
   }
   const mark = total.isOld ? "≈ " : "";

@@ -19,7 +19,6 @@ const askEveryMs = 15_000;
 /** A larger difference between the browser's two clocks means that one was set, or has slept. */
 const clockJumpMs = 2000;
 /** @type {Work} */
-const noWork = { latency_buckets: [] };
 
 /** The load of all nodes during the last `spanMs`, in equal steps of the browser's time. */
 export class Steps {
@@ -171,7 +170,7 @@ export function record(loads, onTold) {
     if (load && before && ms > 0 && ms <= readingsApartMsMax) {
       const reads = between(before.reads, load.reads);
       const writes = between(before.writes, load.writes);
-      const failed = between(before.failed ?? noWork, load.failed ?? noWork);
+      const failed = between(before.failed, load.failed);
       // Counts fall if the node has restarted.
       if ([reads, writes, failed].every((work) => work.latency_buckets.every((it) => it >= 0))) {
         add(node, [{ age_ms: 0, duration_ms: ms, reads, writes, failed }]);

@@ -20,15 +20,14 @@ const suspicionMax = 3;
 
 /** @param {Cluster} cluster */
 export function nodeCards(cluster) {
-  const machineOf = (/** @type {ClusterNode} */ node) => node.machine ?? node.node_id;
-  const machines = [...new Set(cluster.nodes.map(machineOf))];
+  const machines = [...new Set(cluster.nodes.map((node) => node.machine))];
   const cards = (/** @type {readonly ClusterNode[]} */ nodes) =>
     html`<ul class="cards">
       ${nodes.map((node) => card(node, cluster))}
     </ul>`;
   const groups = () =>
     machines.map((name) => {
-      const nodes = cluster.nodes.filter((node) => machineOf(node) === name);
+      const nodes = cluster.nodes.filter((node) => node.machine === name);
       return html`<div class="machine" role="group" aria-label="Machine ${name}">
         <p><strong>Machine ${name}</strong> <small>${plural(nodes.length, "node")}</small></p>
         ${cards(nodes)}
@@ -72,7 +71,7 @@ function card(node, cluster) {
     </h3>
     <dl class="place">
       ${release === undefined ? nothing : fact("release", release)}
-      ${fact("zone", node.zone || "none")} ${fact("machine", node.machine ?? id)}
+      ${fact("zone", node.zone || "none")} ${fact("machine", node.machine)}
     </dl>
     <dl>
       ${node.role === "reader" || !isLive ? fact("shards held", String(held)) : fact("shards led", `${led} of ${held}`)}

@@ -71,18 +71,9 @@ function ratesOf(before, now, bounds) {
   };
 }
 
-/** @param {Work | undefined} work */
+/** @param {Work} work */
 export function countOf(work) {
-  return work?.latency_buckets.at(-1) ?? 0;
-}
-
-/**
- * Returns whether a node runs a release that counts failed operations as reads and writes.
- *
- * @param {Loads | null} loads
- */
-export function hidesFailures(loads) {
-  return loads?.nodes.some(({ load }) => load !== null && load.failed === undefined) ?? false;
+  return work.latency_buckets.at(-1) ?? 0;
 }
 
 /**

@@ -70,8 +70,6 @@ export const state = {
    * @type {Map<number, { keys: number, bytes: number, isOld: boolean }>}
    */
   sizes: new Map(),
-  /** Whether the node has no route for sizes, because it runs an earlier release. */
-  lacksSizes: false,
   /** @type {Sample[]} */
   samples: [],
   /** @type {Job[]} */
@@ -127,11 +125,7 @@ const readings = {
     return isOperator() && (isHurried() ? 300 : isWell ? 10_000 : 3000);
   }),
   loads: reading(readLoads, () => shows("") && (state.samples.length === 0 ? 1000 : 3000)),
-  sizes: reading(
-    readSizes,
-    () =>
-      shows("") && (state.lacksSizes ? 30_000 : ([5000, 500, 1000, 2000][incompleteSizes] ?? 5000)),
-  ),
+  sizes: reading(readSizes, () => shows("") && ([5000, 500, 1000, 2000][incompleteSizes] ?? 5000)),
   ring: reading(
     readRing,
     () => viewName() === "" && state.ring.epoch !== state.cluster?.epoch && 1000,
@@ -273,10 +267,7 @@ async function readHealth() {
   try {
     state.health = await getJson("/v1/health");
   } catch (error) {
-    state.health =
-      error instanceof ApiError && error.status === 404
-        ? "A node of an earlier release answers: run flotilla status"
-        : "The health of the cluster is not known";
+    state.health = "The health of the cluster is not known";
     throw error;
   }
 }
@@ -292,7 +283,7 @@ async function readLoads() {
   state.loads = loads;
   for (const { node_id: id, load } of loads.nodes) {
     if (load !== null) {
-      state.releases.set(id, load.flotilla_version ?? "not reported");
+      state.releases.set(id, load.flotilla_version);
     }
   }
 }
@@ -300,7 +291,6 @@ async function readLoads() {
 async function readSizes() {
   /** @type {{ shards: ShardSize[] }} */
   const { shards } = await getJson("/v1/cluster/sizes").catch((error) => {
-    state.lacksSizes = error instanceof ApiError && error.status === 404;
     state.sizes.forEach((size) => (size.isOld = true));
     throw error;
   });
@@ -314,7 +304,6 @@ async function readSizes() {
       state.sizes.set(shard, { ...old, isOld: true });
     }
   }
-  state.lacksSizes = false;
   incompleteSizes = shards.some(({ key_count: keys }) => keys === null) ? incompleteSizes + 1 : 0;
 }
 
@@ -397,7 +386,6 @@ function listen(onEvent) {
       onEvent();
     },
     {
-      olderPath: "/v1/events",
       onRestart: () => (isFirst = true),
       // The stream ends with the process of the node, long before the next reading would fail.
       onBreak: () => readSoon("cluster"),

@@ -30,10 +30,9 @@ export function sourcesOf({ backups, continuous }, ownId, ownBranch) {
   const ids = [...complete, ...periods].flatMap(({ cluster_id: id }) => id ?? []).reverse();
   return [...new Set(ids)]
     .map((id) => {
-      // A node of release 0.3.0 names only the cluster.
       const groups = Map.groupBy(
         periods.filter(({ cluster_id }) => cluster_id === id),
-        ({ history = id }) => (history === id ? shortId(id) : history),
+        ({ history }) => (history === id ? shortId(id) : history),
       );
       const histories = [...groups].reverse().map(([name, own]) => {
         const isBranch = name !== shortId(id);

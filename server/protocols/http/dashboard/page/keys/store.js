@@ -101,9 +101,6 @@ export function pathOf(key, query) {
  * @param {unknown} error
  */
 export function reasonOf(error) {
-  if (error instanceof ApiError && error.problem.code === "no_such_route") {
-    return "A node of an earlier release has answered, which cannot show this.";
-  }
   if (!(error instanceof Error) || error instanceof TypeError || error instanceof DOMException) {
     return "The node has not answered.";
   }
