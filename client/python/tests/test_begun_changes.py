@@ -71,7 +71,7 @@ def with_blocking_client(name, p, proxy, look, closes):
         def lose_after_close(_piece):
             proxy.change = lambda piece: piece
             has_begun.set()
-            until(lambda: client._pool.is_closed or not closes)
+            until(lambda: client._cluster.is_closed or not closes)
 
         before = look()
         proxy.change = lose_after_close
@@ -126,14 +126,47 @@ def test_close_lets_more_changes_end_than_are_sent_at_a_time(observer, key):
     assert (observer.get(key).text, observer.count(key + "q/")) == ("50", 20)
 
 
+def test_close_lets_the_changes_of_nested_tasks_end(observer, key):
+    async def nested(client):
+        await asyncio.gather(asyncio.wait_for(client.increment(key), PATIENCE))
+
+    async def main():
+        async with flotilla.AsyncClient(timeout=PATIENCE) as client:
+            call = asyncio.create_task(nested(client))
+        await call
+
+    asyncio.run(main())
+    assert observer.get(key).text == "1"
+
+
+def test_close_lets_a_change_end_that_makes_other_calls(observer, key):
+    observer.put(key + "original", bytes(4 << 20))
+    client = flotilla.Client(timeout=PATIENCE)
+    with ThreadPoolExecutor() as threads, client.download(key + "original") as download:
+
+        def pieces():
+            threads.submit(client.close)
+            until(lambda: client._cluster.is_closed)
+            client.put(key + "size", str(client.count(key)))
+            yield from download
+
+        client.upload(key + "copy", pieces())
+    assert (observer.get(key + "copy").size, observer.get(key + "size").text) == (4 << 20, "1")
+    with pytest.raises(flotilla.NotDoneError, match="closed"):
+        client.get(key)
+
+
 def test_a_signal_handler_may_close_the_client_of_the_change_that_it_interrupts(observer, key):
     client = flotilla.Client(timeout=PATIENCE)
     with signals(lambda *_: client.close()) as send:
 
         def decide(_entry):
             send()
-            until(lambda: client._pool.is_closed)
+            until(lambda: client._cluster.is_closed)
+            assert client.get(key) is None
             return [Put(key, "1")]
 
         client.update([key], decide)
+    with pytest.raises(flotilla.NotDoneError, match="closed"):
+        client.get(key)
     assert observer.get(key).text == "1"

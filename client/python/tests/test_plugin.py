@@ -20,7 +20,7 @@ full_run_only = pytest.mark.skipif(
 )
 
 TESTS = """
-import subprocess, sys, httpx, pytest, flotilla
+import subprocess, sys, httpx, pytest, flotilla.testing
 from unittest import mock
 
 with mock.patch.dict("os.environ", {"FLOTILLA_ENDPOINTS": REAL}, clear=True):
@@ -39,8 +39,11 @@ def cleanup():
 
 def test_clients_of_modules(cleanup, flotilla_node):
     assert_refused()
-    with flotilla.Client(REAL) as chosen:
-        chosen.get("order")
+    with mock.patch("late.NAME"), sys.modules["late"].store as late:
+        with pytest.raises(RuntimeError, match="testing.allow"):
+            late.get("order")
+        flotilla.testing.allow(late)
+        late.get("order")
 
 def test_without_the_fixtures():
     for client in of_module:
@@ -105,6 +108,8 @@ def temporary(tmp_path, monkeypatch):
 
 def test_each_test_has_an_empty_store_whatever_the_settings_of_its_user(tmp_path, temporary):
     (tmp_path / "test_own.py").write_text(f"REAL = {urls()[0]!r}" + TESTS)
+    late = f"import flotilla; NAME = 1; store = flotilla.Client({urls()[0]!r})"
+    (tmp_path / "late.py").write_text(late)
     Path(os.environ["FLOTILLA_CONTEXTS"]).write_text("broken")
     settings = {
         "FLOTILLA_DATA": str(temporary / "data"),

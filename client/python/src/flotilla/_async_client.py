@@ -270,9 +270,7 @@ class AsyncClient:
 
     def __init__(self, endpoints: Endpoints = None, **options: Unpack[Options]):
         settings = resolve(endpoints, options)
-        self._cluster = Cluster(
-            settings.urls, settings.timeout, settings.has_fixed_token, settings.is_of_test
-        )
+        self._cluster = Cluster(settings.urls, settings.timeout, settings.has_fixed_token)
         self._driver = AsyncDriver(Pool(settings))
 
     async def close(self) -> None:

@@ -22,7 +22,7 @@ from ._core.operations import Operation
 from ._core.runtime import BlockReminder
 from ._core.steps import Flow, Plan, Upload
 from ._core.values import Duration, Entry, Event, Key
-from ._io.blocking import ClaimThread, Items, run, run_change, wait_for_changes
+from ._io.blocking import ClaimThread, Items, close_pool, run, run_change
 from ._io.blocking_work import Work
 from ._io.connections import Pool
 from ._io.settings import Endpoints, Options, resolve
@@ -265,16 +265,13 @@ class Client:
 
     def __init__(self, endpoints: Endpoints = None, **options: Unpack[Options]):
         settings = resolve(endpoints, options)
-        self._cluster = Cluster(
-            settings.urls, settings.timeout, settings.has_fixed_token, settings.is_of_test
-        )
+        self._cluster = Cluster(settings.urls, settings.timeout, settings.has_fixed_token)
         self._pool = Pool(settings)
 
     def close(self) -> None:
         """Lets each change that has begun end. Other calls raise, and no lock is renewed."""
         self._cluster.is_closed = True
-        self._pool.close()
-        wait_for_changes(self._pool)
+        close_pool(self._pool)
 
     def __enter__(self) -> Self:
         return self

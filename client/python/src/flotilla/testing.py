@@ -16,6 +16,7 @@ from typing import IO, Any, cast
 
 import pytest
 
+from ._async_client import AsyncClient
 from ._client import Client
 from ._core.calls import TEST_SCOPE, Request, call, isolated_tests, temporary_urls
 from ._core.errors import NotDoneError
@@ -23,8 +24,9 @@ from ._core.keys import groups_of_tests
 from ._core.runtime import monotonic, unique_name
 from ._core.values import key64
 from ._io.blocking import run
+from ._io.settings import resolve
 
-__all__ = ["TemporaryNode", "start_node"]
+__all__ = ["TemporaryNode", "allow", "start_node"]
 
 # This is longer than the command's own limit, after which it reports the log of the node.
 _START_SECONDS = 90
@@ -86,6 +88,11 @@ def start_node(flags: Sequence[str] = ()) -> Iterator[TemporaryNode]:
             text = errors.read().decode(errors="replace").strip()
             what = "has failed" if url else "did not start"
             raise RuntimeError(f"flotilla temporary {what}: {text or command.returncode}")
+
+
+def allow(client: Client | AsyncClient) -> None:
+    """Lets tests with the fixtures use a client whose addresses are not of a temporary node."""
+    client._cluster.is_allowed = True
 
 
 def _command_line() -> list[str]:
@@ -173,6 +180,8 @@ def _variables(node: TemporaryNode) -> Iterator[None]:
         missing = Path(tempfile.gettempdir(), f"flotilla-{unique_name()}.json")
         patch.setenv("FLOTILLA_CONTEXTS", str(missing))
         patch.setenv(TEST_SCOPE, unique_name())
+        # A project's own `flotilla_session_node` may have started the node in another way.
+        temporary_urls.update(resolve(None, {}).urls)
         yield
 
 

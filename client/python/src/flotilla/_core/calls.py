@@ -56,16 +56,11 @@ def this_process() -> tuple[int, int]:
 class Cluster:
     """The addresses of the nodes, and which of them is in use. Threads may share it."""
 
-    def __init__(
-        self,
-        urls: Sequence[str],
-        timeout: Duration,
-        has_fixed_token: bool = False,
-        is_of_test: bool = False,
-    ):
+    def __init__(self, urls: Sequence[str], timeout: Duration, has_fixed_token: bool = False):
         self.urls = tuple(urls)
         self.is_closed = False
-        self._is_of_test = is_of_test
+        #: Whether tests with the fixtures may use it, although its nodes are not temporary.
+        self.is_allowed = False
         self.has_fixed_token = has_fixed_token
         #: Whether a node or a proxy has ever answered, and whether a node has accepted the token.
         self.has_answered = False
@@ -87,10 +82,11 @@ class Cluster:
 
     def first(self) -> int:
         """Returns the node to ask first. The children of one process spread over the nodes."""
-        if isolated_tests and not (self._is_of_test or temporary_urls.issuperset(self.urls)):
+        if isolated_tests and not (self.is_allowed or temporary_urls.issuperset(self.urls)):
             raise RuntimeError(
-                f"this client would use {self.urls[0]} in place of the test's node: create it in "
-                "the test, or without arguments under `pytest --flotilla`"
+                f"this client would use {self.urls[0]} in place of the test's node: create it "
+                "without arguments, in the test or under `pytest --flotilla`. If you mean that "
+                "address, call flotilla.testing.allow(client)"
             )
         if self._process != this_process():
             self.current = rng.randrange(len(self.urls))

@@ -30,6 +30,8 @@ _COMBINED_CALLS_MAX = 256
 _ANSWER_SECONDS = 0.25
 #: The longest time for which giving back a claim delays a cancellation.
 _DELAY_SECONDS = 3.0
+#: `close` lets new tasks begin their changes. Each `wait_for` or `gather` takes a turn of the loop.
+_NESTED_TASKS_MAX = 10
 _UNSENT = Failure("timeout", "the call has waited too long behind others of this client")
 
 
@@ -147,11 +149,13 @@ class AsyncDriver:
 
     async def close(self) -> None:
         try:
-            await asyncio.sleep(0)  # A new task may be about to begin its change.
+            for _ in range(_NESTED_TASKS_MAX):
+                await asyncio.sleep(0)
         finally:
             self.pool.close()
         while self.pool.has_changes():  # noqa: ASYNC110
             await asyncio.sleep(POLL_SECONDS)
+        self.pool.close()
 
     async def run_change(
         self, plan: Plan[T], limit: Duration | None = None, delay: CancelShield | None = None

@@ -33,10 +33,12 @@ def run_change(pool: Pool, plan: Plan[T], timeout: Duration | None = None) -> T:
         return _run(Exchange(pool, change=change), plan, _sleep)
 
 
-def wait_for_changes(pool: Pool) -> None:
+def close_pool(pool: Pool) -> None:
     """A signal handler cannot wait for the change that it has interrupted, which goes on later."""
+    pool.close()
     while pool.has_changes(except_of_thread=threading.get_ident()):
         _sleep(POLL_SECONDS)
+    pool.close()
 
 
 def detach(pool: Pool, plan: Plan[None]) -> None:

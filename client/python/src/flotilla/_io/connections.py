@@ -111,6 +111,8 @@ class Pool:
         #: The `Combiner` of the threads of each process.
         self.combiners: dict[object, Any] = {}
         self._changes: set[Change] = set()
+        #: The changes that had begun at the first `close`.
+        self._begun: set[Change] | None = None
         self._idle: dict[str, deque[Connection]] = {}
         self._streams: set[weakref.ref[Connection]] = set()
 
@@ -129,6 +131,8 @@ class Pool:
             yield None if self.is_closed else change
         finally:
             self._changes.discard(change)
+            if self._begun is not None and not self.is_closed:
+                self.close()
 
     def has_changes(self, except_of_thread: int | None = None) -> bool:
         changes = self._changes.copy()
@@ -162,6 +166,15 @@ class Pool:
             self.close()
 
     def close(self) -> None:
+        """Takes effect after the changes that have begun, because they may make other calls.
+
+        If such a change stalls and never ends, only another `close` takes effect.
+        """
+        changes = self._changes.copy()
+        if self._begun is None:
+            self._begun = changes
+        if not self.is_closed and any(each.is_going_on for each in self._begun & changes):
+            return
         self.is_closed = True
         for reference in list(self._streams):
             if connection := reference():

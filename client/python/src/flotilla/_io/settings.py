@@ -14,10 +14,9 @@ from typing import TypeAlias, TypedDict
 
 import httpx
 
-from .._core.calls import TEST_SCOPE
 from .._core.runtime import monotonic
 from .._core.values import Duration
-from .variables import refuse_misspelled
+from .variables import refuse_misspelled, value_of
 
 _MEMBERS = ("endpoints", "token", "ca", "cert", "key")
 #: The command also takes a byte order mark for a blank.
@@ -54,8 +53,6 @@ class Settings:
     token: Callable[[], str] = field(repr=False)
     tls: ssl.SSLContext
     timeout: Duration
-    #: Whether a test or its fixtures have chosen the addresses.
-    is_of_test: bool = False
 
     @property
     def has_fixed_token(self) -> bool:
@@ -91,8 +88,7 @@ def resolve(endpoints: Endpoints, options: Options) -> Settings:
     # Loading the authorities of the system is slow, and useless without TLS.
     tls = _tls(found) if has_tls else ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     timeout = options["timeout"] if "timeout" in options else _timeout()
-    is_of_test = (TEST_SCOPE if endpoints is None else "PYTEST_CURRENT_TEST") in os.environ
-    return Settings(urls, _token(source), tls, timeout, is_of_test)
+    return Settings(urls, _token(source), tls, timeout)
 
 
 def _saved(chosen: str | None, endpoints: str | None) -> dict[str, str]:
@@ -189,7 +185,7 @@ def _local() -> str:
     """Returns the default port of this machine if it is open, or else one of `flotilla dev`."""
     if _contexts_path().startswith("~") and os.path.expanduser("~") != "~":
         raise ValueError(f"{_contexts_path()} begins with ~, which only a shell replaces")
-    usual = os.environ.get("FLOTILLA_HTTP_PORT", "").strip(_BLANKS) or "8080"
+    usual = value_of("FLOTILLA_HTTP_PORT").strip(_BLANKS) or "8080"
     if not re.fullmatch("[0-9]+", usual) or int(usual) > _PORT_MAX:
         raise ValueError(f"FLOTILLA_HTTP_PORT must be the number of a port, not {usual}")
     for port in (int(usual), 8081, 8082, 8083):

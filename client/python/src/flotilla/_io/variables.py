@@ -18,21 +18,28 @@ _ARGUMENTS = {
 }
 #: Variables of the compose file, which resemble FLOTILLA_HTTP_PORT.
 _OF_TOOLS = re.compile(r"FLOTILLA_HTTP_PORT_[0-9]+")
+#: Names that other programs use for their addresses.
+_OF_ENDPOINTS = re.compile("FLOTILLA_(URLS?|ADDRS?|ADDRESS(ES)?|HOSTS?)")
 #: Shorter names differ from too many others by one slip.
 _LENGTH_MIN = 4
 
 
 def refuse_misspelled(given: Container[str | None]) -> None:
-    """Raises for a near miss of a variable, unless `given` has the argument of that variable."""
+    """Raises for a near miss or a synonym of a variable, unless it is set or `given` has it."""
     known = {f"FLOTILLA_{end}": argument for end, argument in _ARGUMENTS.items()}
-    for name, value in os.environ.items():
-        if not value or name in known or _OF_TOOLS.fullmatch(name):
+    for name in os.environ:
+        if name in known or _OF_TOOLS.fullmatch(name) or not value_of(name):
             continue
-        meant = next((each for each in known if _is_near(name, each)), None)
-        if meant is None or known[meant] in given or os.environ.get(meant) == value:
-            continue
-        if not re.match("(tcp|udp|sctp):", value):
+        synonym = "FLOTILLA_ENDPOINTS" if _OF_ENDPOINTS.fullmatch(name) else None
+        meant = next((each for each in known if _is_near(name, each)), synonym)
+        if meant is not None and known[meant] not in given and not value_of(meant):
             raise ValueError(f"{name} is not a setting; did you mean {meant}? Rename or unset it")
+
+
+def value_of(name: str) -> str:
+    """A variable that Kubernetes or Docker has set for a service counts as empty."""
+    value = os.environ.get(name, "")
+    return "" if name.endswith("_PORT") and re.match("(tcp|udp|sctp):", value) else value
 
 
 def _is_near(name: str, known: str) -> bool:
