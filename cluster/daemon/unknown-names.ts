@@ -24,21 +24,30 @@ function strangers(env: NodeJS.ProcessEnv, settings: readonly string[]): readonl
     .filter((name) => ![...settings, ...clientVariables].includes(name) && !ofTools.test(name));
 }
 
+/** Names that other programs use for a setting whose default would do harm. */
+const synonyms: Readonly<Record<string, RegExp>> = {
+  FLOTILLA_ENDPOINTS: /^FLOTILLA_(URLS?|ADDRS?|ADDRESS(ES)?|HOSTS?)$/,
+  FLOTILLA_BACKUP_KEY_FILE: /^FLOTILLA_(KEY_FILE|(BACKUP_)?ENCRYPTION_KEY(_FILE)?)$/,
+};
+
 /**
- * Returns a refusal for each near miss of one of a program's `settings`. Ignoring it would leave
- * that setting at its default. If a flag gives the setting, the name may be the caller's own.
+ * Returns a refusal for each near miss or synonym of one of a program's `settings`. Ignoring it
+ * would leave that setting at its default. If the setting is given, the name may be the user's own.
+ *
+ * @param isGiven whether something other than its variable gives a setting
  */
 export function misspelledVariables(
   env: NodeJS.ProcessEnv,
   settings: readonly string[],
-  hasFlag: (setting: string) => boolean,
+  isGiven: (setting: string) => boolean,
 ): readonly string[] {
+  const isSet = (name: string, value = env[name]): boolean => !!value && !isOfService(name, value);
   return strangers(env, settings).flatMap((name) => {
-    const [meant] = settings
+    const [near] = settings
       .filter((each) => slipsBetween(name, each) <= slipsMaxOf(each))
       .sort((a, b) => slipsBetween(name, a) - slipsBetween(name, b));
-    // Windows finds a variable in any case of its letters.
-    return meant === undefined || hasFlag(meant) || env[meant] === env[name]
+    const meant = near ?? settings.find((each) => synonyms[each]?.test(name));
+    return meant === undefined || isGiven(meant) || isSet(meant)
       ? []
       : `${name} is not a setting; did you mean ${meant}? Rename or unset it`;
   });

@@ -87,7 +87,7 @@ test("an unknown variable gets a warning, unless it is one of a client, a tool o
   assert.equal(configOf([], env).httpPort, 8080);
 });
 
-test("a near miss of any variable is refused, unless a flag gives its setting", () => {
+test("a near miss of any variable is refused, unless its setting is given", () => {
   const variables = Object.keys(settingsTable).map(variableOf);
   for (const name of variables) {
     const slips = [
@@ -112,6 +112,10 @@ test("a near miss of any variable is refused, unless a flag gives its setting", 
     "FLOTILLA_BACKUP_KEYFILE is not a setting; did you mean FLOTILLA_BACKUP_KEY_FILE? Rename or unset it",
   ]);
   assert.equal(configOf(["--data=/a"], { FLOTILLA_DATA_DIR: "/a" }).data, "/a");
+  assert.equal(configOf([], { FLOTILLA_NODE_IP: "10.0.0.1", FLOTILLA_NODE_ID: "a" }).nodeId, "a");
+  for (const synonym of ["FLOTILLA_KEY_FILE", "FLOTILLA_BACKUP_ENCRYPTION_KEY_FILE"]) {
+    assert.match(errorsOf([], { [synonym]: "key" }).join(), /mean FLOTILLA_BACKUP_KEY_FILE\?/);
+  }
   const own = "PORT HOST URL HOME DB ENV NODE VERSION ENDPOINT ATTEMPT RETRY_FILE".split(" ");
   configOf([], Object.fromEntries(own.map((end) => [`FLOTILLA_${end}`, "1"])));
 });

@@ -1,3 +1,4 @@
+import { isOfService } from "../../../cluster/daemon/unknown-names.ts";
 import type { FlotillaClient } from "../../api/flotilla.ts";
 import { isOfOutage, type FailureDetails } from "../../base/errors.ts";
 import { limit, now } from "../../base/time.ts";
@@ -230,7 +231,8 @@ function usualAddress(): string {
   if (contextPath().startsWith("~")) {
     throw new UsageError(`${contextPath()} begins with ~, which only a shell replaces`);
   }
-  const port = process.env["FLOTILLA_HTTP_PORT"]?.trim() || "8080";
+  const given = process.env["FLOTILLA_HTTP_PORT"]?.trim() ?? "";
+  const port = given === "" || isOfService("FLOTILLA_HTTP_PORT", given) ? "8080" : given;
   if (!/^\d+$/.test(port) || Number(port) > 65_535) {
     throw new UsageError(`FLOTILLA_HTTP_PORT must be the number of a port, not ${port}`);
   }

@@ -498,7 +498,7 @@ export function readConfig(
   const reading = readSettings(table, commands, argv, env, file.variables);
   const sources = new Map([...reading.texts].map(([name, it]) => [variableOf(name), it.source]));
   const variables = [...sources.keys()];
-  const misspelled = misspelledVariables(env, variables, (name) => sources.get(name) === "flag");
+  const misspelled = misspelledVariables(env, variables, (name) => sources.get(name) !== "default");
   const warnings = misspelled.length > 0 ? [] : unknownVariables(env, variables);
   const errors = [...file.errors, ...reading.errors, ...misspelled];
   if (errors.length > 0) {

@@ -217,12 +217,12 @@ const precedence: Cases = {
   },
   "FLOTILLA_HTTP_PORT of a Kubernetes service": {
     env: { FLOTILLA_HTTP_PORT: "tcp://a:1" },
-    outcome: /FLOTILLA_HTTP_PORT/,
+    outcome: local,
   },
   ...Object.fromEntries(
     `FLOTILLA_ENDPOINT FLOTILLA_ENPOINTS FLOTILLA_END_POINTS FLOTILA_ENDPOINTS flotilla_endpoints
     FLOTILLA_TOKNE FLOTILLA_TOKEN_FILE FLOTILLA_CA_FILE FLOTILLA_CERTS FLOTILLA_KEYFILE
-    FLOTILLA_CONTXT FLOTILLA_TIMEOUT_MS FLOTILLA_HTTPPORT`
+    FLOTILLA_CONTXT FLOTILLA_TIMEOUT_MS FLOTILLA_HTTPPORT FLOTILLA_URL FLOTILLA_ADDR FLOTILLA_HOST`
       .split(/\s+/)
       .map((name): [string, Case] => [
         `the misspelled ${name}`,
@@ -238,13 +238,17 @@ const precedence: Cases = {
     given: { endpoints: "a:1" },
     outcome: atA,
   },
+  "a near miss and a synonym of a variable that is set": {
+    env: { FLOTILLA_ENDPOINT: "b:1", FLOTILLA_URL: "c:1", FLOTILLA_ENDPOINTS: "a:1" },
+    outcome: atA,
+  },
   "the variables of nodes, tools, child programs, Kubernetes and the user": {
     env: {
       ...Object.fromEntries(
         [
           ...Object.keys(settingsTable).map(variableOf),
           ...`HTTP_PORT_2 LOCK LOCK_TOKEN JOB JOB64 ATTEMPT RETRY_FILE TEST_KEYS SERVICE_HOST
-          HTTP_PORT_7000_TCP URL PORT DB`
+          HTTP_PORT_7000_TCP PORT_8080_TCP_ADDR NAME ENV_FLOTILLA_HOST PORT DB`
             .split(/\s+/)
             .map((end) => `FLOTILLA_${end}`),
         ].map((name) => [name, "8080"]),
