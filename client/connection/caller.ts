@@ -245,7 +245,7 @@ export class Caller {
 
   /** Lets the changes in progress end. Then ends all calls, and closes all connections. */
   async close(): Promise<void> {
-    await this.#cohorts.close(new NotDoneError(closed));
+    await this.#cohorts.close(new NotDoneError(closed), this.timeoutMs);
     this.transport.close();
   }
 
@@ -262,26 +262,35 @@ export class Caller {
   }
 
   /**
-   * Waits for code of the program within a change, such as the source of an upload. That has no
-   * time limit, so `close` gives it the timeout of the call.
+   * Limits a wait within a change that has no time limit: `close` gives it the timeout of the call.
+   * `signals` has those of the call, too. `end` frees the timer.
    */
-  async waitForProgram<Result>(work: Promise<Result>, options: CallOptions = {}): Promise<Result> {
+  limitAtClose(options: CallOptions): { signals: readonly AbortSignal[]; end: () => void } {
     const { draining } = this.cohort;
     const timeoutMs = milliseconds(options.timeout ?? this.#timeout);
-    const stuck = new AbortController();
+    const over = new AbortController();
     let timer: Timer | undefined;
     const startTimer = (): void => {
-      timer = after(timeoutMs, () => stuck.abort(new NotDoneError(closed)));
+      timer = after(timeoutMs, () => over.abort(new NotDoneError(closed)));
     };
     const forget = onAbort(draining, startTimer);
     if (draining.aborted) {
       startTimer();
     }
-    try {
-      return await unlessAborted(work, [...signalsOf(this, options), stuck.signal]);
-    } finally {
+    const end = (): void => {
       timer?.cancel();
       forget();
+    };
+    return { signals: [...signalsOf(this, options), over.signal], end };
+  }
+
+  /** Waits for code of the program within a change, such as the source of an upload. */
+  async waitForProgram<Result>(work: Promise<Result>, options: CallOptions = {}): Promise<Result> {
+    const { signals, end } = this.limitAtClose(options);
+    try {
+      return await unlessAborted(work, signals);
+    } finally {
+      end();
     }
   }
 

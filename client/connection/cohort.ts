@@ -5,8 +5,10 @@ import { NodeLimiters } from "./combining/limiter.ts";
 import type { Transport } from "./transport/transport.ts";
 
 /** Times for which `close` waits in an edge runtime, where changes and other work may vanish. */
-const edgeDrainMsMax = 10_000;
+const edgeDrainMsMin = 10_000;
 const edgeCloseMsMax = 5000;
+/** Number of awaits after which a library such as Keyv has passed a change on to the client. */
+const libraryAwaitsMax = 100;
 /** Number of new cohorts after which the references to collected ones are dropped. */
 const sweepInterval = 256;
 
@@ -76,11 +78,18 @@ export class Cohorts {
     return (this.#current ??= this.#open());
   }
 
-  /** Lets the changes of all cohorts end. Then ends all calls, and those that begin later. */
-  async close(reason: Error): Promise<void> {
-    // A library such as Keyv awaits steps of its own before it passes a change on.
+  /**
+   * Lets the changes of all cohorts end. Then ends all calls, and those that begin later.
+   *
+   * @param timeoutMs the client's time limit for a call
+   */
+  async close(reason: Error, timeoutMs: number): Promise<void> {
+    // At the edge and under fake timers, `soon` lets only one await pass. A timer may never fire.
+    for (let turn = 0; turn < libraryAwaitsMax; turn++) {
+      await Promise.resolve();
+    }
     await new Promise<void>(soon);
-    await this.#forAll((cohort) => cohort.drain(), edgeDrainMsMax);
+    await this.#forAll((cohort) => cohort.drain(), Math.max(timeoutMs, edgeDrainMsMin));
     this.#closeReason ??= reason;
     await this.#forAll((cohort) => cohort.close(reason), edgeCloseMsMax);
   }

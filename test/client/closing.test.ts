@@ -10,6 +10,7 @@ import { rateLimitStore } from "../../client/adapters/rate-limit.ts";
 import { fastifySessionStore } from "../../client/adapters/session.ts";
 import { Flotilla } from "../../client/index.ts";
 import { startServer, type TestServer } from "../server/support.ts";
+import { limits } from "../support/limits.ts";
 import { changes, methodOf, methodsOf, ofView } from "./methods.ts";
 
 let server: TestServer;
@@ -213,4 +214,13 @@ test("close waits for the program's own code only for the timeout", async () => 
   await client.close();
   await Promise.all([...ended, slow]);
   assert.equal(await observer.count({ prefix: "stuck/" }), 0);
+});
+
+test("close gives an update of a key that others keep changing only the timeout", async () => {
+  const client = new Flotilla({ endpoints, timeout: "1s" });
+  const signal = AbortSignal.timeout(limits.settleMs);
+  const lose = () => observer.increment("busy").then(() => "lost");
+  const ended = assert.rejects(client.update("busy", lose, { signal }), { code: "closed" });
+  await client.close();
+  await ended;
 });

@@ -149,6 +149,8 @@ test("Settings of TLS that would have no effect are refused", () => {
     [Flotilla, "https://localhost:1,http://localhost:2", { ca: "pem" }, /http:\/\/.*omit "tls"/],
     [Flotilla, "HTTP://localhost:1", true, /http:\/\/.*omit "tls"/],
     [Flotilla, "localhost:1", { ca: undefined }, /no value.*omit "tls"/],
+    [Flotilla, "http://localhost:1", { ca: undefined }, /no value.*omit "tls"/],
+    [Flotilla, "https://localhost:1,http://localhost:2", { ca: "" }, /no value.*omit "tls"/],
     [Flotilla, "localhost:1", "pem", /tls: { ca }/],
     [Flotilla, "localhost:1", { caFile: "ca.crt" }, /"tls.caFile"/],
     [Flotilla, "localhost:1", { port: 2 }, /"tls.port"/],
@@ -160,10 +162,15 @@ test("Settings of TLS that would have no effect are refused", () => {
   for (const [endpoints, tls] of [
     ["localhost:1", { ca: "pem", servername: "b" }],
     ["http://localhost:1", false],
-    ["http://localhost:1,https://localhost:2", { ca: undefined }],
+    ["https://localhost:2", { ca: undefined }],
   ]) {
     assert.ok(new Flotilla({ endpoints, tls } as never));
   }
+});
+
+test("A token of null is refused", () => {
+  const options = { endpoints: "localhost:1", token: null };
+  assert.throws(() => new Flotilla(options as never), /"token" is null.*omit it/);
 });
 
 test("Beyond loopback, a token gives an address without a scheme TLS", () => {

@@ -306,6 +306,9 @@ export function checkClientOptions(given: FlotillaOptions): FlotillaOptions {
       `a client needs the address of a node, but "endpoints" is or has undefined`,
     );
   }
+  if ((checked.token as unknown) === null) {
+    throw new TypeError('"token" is null: give a text or a function, or omit it');
+  }
   return checked;
 }
 

@@ -35,12 +35,9 @@ function checkTls(tls: unknown, addresses: readonly string[], known: readonly st
   }
   const members = Object.entries(tls as object);
   const names = members.filter(([, value]) => (value ?? "") !== "").map(([name]) => name);
-  // With `{ ca: process.env.CA }`, one program serves all clusters whose addresses have a scheme.
-  if (members.length > 0 && names.length === 0) {
-    if (addresses.some((each) => !each.includes("://"))) {
-      throw new TypeError('"tls" has no value: set it, write https:// or http://, or omit "tls"');
-    }
-    return;
+  const isUnset = members.length > 0 && names.length === 0;
+  if (isUnset && !addresses.every((each) => /^https:\/\//i.test(each))) {
+    throw new TypeError('"tls" has no value: set it, write https://, or omit "tls"');
   }
   const unknown = names.find((name) => !known.includes(name));
   if (unknown !== undefined) {

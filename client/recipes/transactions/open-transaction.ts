@@ -38,7 +38,7 @@ export interface OpenTransaction {
   get<const Keys extends readonly Key[]>(
     keys: Keys,
   ): Promise<{ -readonly [At in keyof Keys]: Entry | null }>;
-  /** Stores a value. */
+  /** Stores a value. A key that was read keeps its time to live, unless `ttl` is set. */
   put(key: Key, value: Value, options?: OptionsOf<PutOperation>): void;
   /** Deletes a key, if it exists. */
   delete(key: Key, options?: OptionsOf<DeleteOperation>): void;
@@ -68,6 +68,8 @@ export interface ReadWriteSet {
 /** Reads keys at one moment. */
 export type KeysReader = (keys: readonly Key[]) => Promise<readonly (Entry | null)[]>;
 
+type NamedWrite = BufferedWrite & { readonly name: string };
+
 /** No node accepts a transaction with more parts, whatever its settings are. */
 const partsMax = 10_000;
 
@@ -80,7 +82,9 @@ export class TransactionRun implements OpenTransaction {
   readonly #entries = new Map<string, Promise<Entry | null>>();
   readonly #compare: Comparison[] = [];
   readonly #buffered = new Map<string, readonly BufferedWrite[]>();
-  readonly #writes: Document[] = [];
+  readonly #writes: NamedWrite[] = [];
+  /** The keys that a read has found, by `nameOf`. */
+  readonly #found: string[] = [];
   #answers = 0;
   #fence: Fence | undefined;
   #job: Job | null = null;
@@ -165,7 +169,7 @@ export class TransactionRun implements OpenTransaction {
     return {
       compare: [...this.#compare],
       isOneSnapshot: this.#answers <= 1,
-      writes: this.#writes,
+      writes: keepingTtls(this.#writes, this.#found),
       contested: [...this.#buffered.keys()].filter((name) => this.#entries.has(name)),
       fence: this.#fence,
       job: this.#job,
@@ -182,6 +186,7 @@ export class TransactionRun implements OpenTransaction {
       (entries) => {
         this.#answers++;
         this.#compare.push(...list.map((key, at) => unchanged(key, entries[at] ?? null)));
+        this.#found.push(...[...keys.keys()].filter((_, at) => entries[at]));
         return entries;
       },
       (error: unknown) => {
@@ -206,7 +211,7 @@ export class TransactionRun implements OpenTransaction {
     const name = nameOf(write.key);
     const pending = bufferedWriteOf(write);
     this.#buffered.set(name, [...(this.#buffered.get(name) ?? []), pending]);
-    this.#writes.push(pending.json);
+    this.#writes.push({ ...pending, name });
   }
 
   #checkCanAdd(parts: number): void {
@@ -222,6 +227,17 @@ export class TransactionRun implements OpenTransaction {
 /** Returns the same text for a key as a string and as bytes. */
 export function nameOf(key: Key): string {
   return toBase64(keyBytes(key), "base64url");
+}
+
+/** Returns the writes for the commit. A node refuses `keep` for a key that does not exist. */
+function keepingTtls(writes: readonly NamedWrite[], found: readonly string[]): Document[] {
+  const present = new Set(found);
+  return writes.map(({ name, op, json }) => {
+    if (op === "delete") {
+      present.delete(name);
+    }
+    return op === "put" && present.has(name) ? { ttl: "keep", ...json } : json;
+  });
 }
 
 function unchanged(key: Key, entry: Entry | null): Comparison {

@@ -1,9 +1,9 @@
 import { NotDoneError } from "../../base/errors.ts";
 import type { PutResult } from "../../base/operations.ts";
-import { milliseconds, now } from "../../base/time.ts";
+import { milliseconds, now, unlessAborted } from "../../base/time.ts";
 import type { Entry, Key, Value } from "../../base/values.ts";
 import type { CasResult, PutOptions } from "../../calls/shared/options.ts";
-import { signalsOf, type Caller } from "../../connection/caller.ts";
+import type { Caller } from "../../connection/caller.ts";
 import { AnswerTimes } from "./answer-times.ts";
 import { nameOf } from "./open-transaction.ts";
 import { pauseLimitMs } from "./transaction-call.ts";
@@ -25,12 +25,13 @@ export async function untilSwapped(
 ): Promise<Omit<PutResult, "created">> {
   const timeoutMs = milliseconds(options.timeout ?? Infinity);
   const deadlineMs = now() + timeoutMs;
-  const signals = signalsOf(caller, options);
+  const { signals, end } = caller.limitAtClose(options);
   const latch = new CallLatch(latchQueuesOf(caller), timeoutMs, signals);
   const answers = new AnswerTimes();
   const names = [nameOf(key)];
   try {
     for (let conflicts = 0, hasTimeLeft = true; hasTimeLeft;) {
+      signals.forEach((signal) => signal.throwIfAborted());
       const startedMs = now();
       const entry = await answers.ofRead(read());
       if (!latch.mayWrite(names)) {
@@ -39,7 +40,7 @@ export async function untilSwapped(
         continue;
       }
       const value = await latch.during(() =>
-        caller.waitForProgram(Promise.resolve(change(entry)), options),
+        unlessAborted(Promise.resolve(change(entry)), signals),
       );
       const result = await latch.commit(answers.ofWrite(swap(entry, value)));
       if (result.swapped) {
@@ -59,6 +60,7 @@ export async function untilSwapped(
     }
   } finally {
     latch.end();
+    end();
   }
   signals.forEach((signal) => signal.throwIfAborted());
   const message = "others have changed the key until the time was over; nothing was done";

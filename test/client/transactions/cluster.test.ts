@@ -121,6 +121,26 @@ const commits: Cases = {
     assert.ok((stored[0]?.expiresInMs ?? 0) > 0);
   },
 
+  async "a put keeps the time to live of a key that was read"({ client }) {
+    const keys = named("timed/", 7);
+    await Promise.all(keys.slice(0, 5).map((key) => client.put(key, "", { ttl: "1h" })));
+    await client.put("timed/5", "");
+    await client.transaction(async (tx) => {
+      await tx.get(keys.slice(1));
+      tx.put("timed/0", "not read");
+      tx.put("timed/1", "read");
+      tx.put("timed/2", "with a time", { ttl: "2h" });
+      tx.put("timed/3", "for ever", { ttl: "none" });
+      tx.delete("timed/4");
+      tx.put("timed/4", "created again");
+      tx.put("timed/5", "delayed", { delay: "1h" });
+      tx.put("timed/6", "new");
+    });
+    const stored = await Promise.all(keys.map((key) => client.get(key)));
+    const hours = stored.map((each) => Math.round((each?.expiresInMs ?? 0) / 3_600_000));
+    assert.deepEqual(hours, [0, 1, 2, 0, 0, 0, 0]);
+  },
+
   async "a commit whose answer is lost is applied once"({ context, client, url }) {
     const lossy = connect(context, await startLossyProxy(context, url, firstWrite()));
     let runs = 0;
