@@ -114,11 +114,13 @@ spec:
         podAntiAffinity:
           # One machine with two voters could take a majority with it. A pod stays `Pending` until
           # a machine without a voter has room for it. To try Flotilla on fewer machines, leave out
-          # `affinity`, or set `allowSharedMachines` in the chart.
+          # `affinity` from the start, or set `allowSharedMachines` in the chart.
           requiredDuringSchedulingIgnoredDuringExecution:
             - topologyKey: kubernetes.io/hostname
               labelSelector:
                 matchLabels: { app.kubernetes.io/name: flotilla }
+                # The rule of a placed pod also binds new pods, so spare those that may share.
+                matchExpressions: [{ key: flotilla/may-share-machine, operator: DoesNotExist }]
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: topology.kubernetes.io/zone
@@ -643,7 +645,7 @@ data:
       /** Identifies one run of the node's container. */
       readonly run: string;
       readonly isReady: boolean;
-      /** Whether a container crashes, or cannot be started. */
+      /** Whether it finds no machine, or a container crashes or cannot be started. */
       readonly isFailing: boolean;
       /** The time at which its readiness last changed, or its node started if that is later. */
       readonly changedMs: number;
@@ -840,10 +842,13 @@ data:
           ordinalOf(name) >= (set?.spec?.updateStrategy?.rollingUpdate?.partition ?? 0);
         const endMs = deletionTimestamp === undefined ? null : Date.parse(deletionTimestamp);
         const { initContainerStatuses = [], containerStatuses = [] } = pod.status ?? {};
-        const isFailing = [...initContainerStatuses, ...containerStatuses].some(
-          ({ state }) =>
-            state?.waiting?.reason !== undefined && !usualWaits.includes(state.waiting.reason),
-        );
+        const placed = pod.status?.conditions?.find(({ type }) => type === "PodScheduled");
+        const isFailing =
+          placed?.status === "False" ||
+          [...initContainerStatuses, ...containerStatuses].some(
+            ({ state }) =>
+              state?.waiting?.reason !== undefined && !usualWaits.includes(state.waiting.reason),
+          );
         const node = containerStatuses.find((each) => each.name === "flotilla");
         const times = [ready?.lastTransitionTime, node?.state?.running?.startedAt];
         const changedMs = Math.max(...times.map((time) => Date.parse(time ?? creationTimestamp)));

@@ -67,6 +67,19 @@ test("voters need separate machines by default, and their pods say so", { skip }
   assert.deepEqual(await rulesOf({ allowSharedMachines: true }), ["preferred", "preferred"]);
 });
 
+test("a placed voter does not keep out one that may share its machine", { skip }, async () => {
+  const podOf = async (values: object) =>
+    Object((await objectsOf(values))["StatefulSet/N"]).spec.template;
+  const apart = await podOf({});
+  const sharing = await podOf({ allowSharedMachines: true });
+  const [rule] = apart.spec.affinity.podAntiAffinity.requiredDuringSchedulingIgnoredDuringExecution;
+  const [{ key, operator }] = rule.labelSelector.matchExpressions;
+  assert.deepEqual(
+    [operator, key in apart.metadata.labels, key in sharing.metadata.labels],
+    ["DoesNotExist", false, true],
+  );
+});
+
 test("the plain manifests are those that scripts/manifests.ts generates", { skip }, async () => {
   for (const [path, text] of await plainManifests(helmPath)) {
     assert.equal(await readFile(path, "utf8"), text, `run scripts/manifests.ts for ${path}`);

@@ -34,6 +34,8 @@ class Model {
   revision = "old";
   /** The revisions with which a node does not start. */
   broken = new Set<string>();
+  /** The revisions whose pods wait for a machine if they do not run. */
+  unplaced = new Set<string>();
   voters: string[];
   readonly members: Set<string>;
   readonly draining = new Set<string>();
@@ -234,6 +236,9 @@ class Model {
         : { running: { startedAt: new Date(pod.restartedAt * 1000) } };
     const containerStatuses = [{ name: "flotilla", containerID: `c${pod.restartedAt}`, state }];
     const metadata = { uid: pod.uid, labels, creationTimestamp: new Date(0), ...end };
+    if (pod.startsAt === Infinity && this.unplaced.has(pod.revision)) {
+      return { metadata, status: { conditions: [{ type: "PodScheduled", status: "False" }] } };
+    }
     return { metadata, status: { conditions, containerStatuses } };
   }
 
@@ -351,6 +356,17 @@ test("new values reach a low pod that is broken, also after a wrong attempt", as
   model.revision = "right";
   await model.pass(100);
   assert.deepEqual([model.revisions, model.outage], ["right,right,right", 0]);
+});
+
+test("a new pod soon replaces those that find no machine", async () => {
+  const model = new Model();
+  model.crash("f-0", "f-1", "f-2");
+  model.unplaced.add("old");
+  model.revision = "new";
+  await model.pass(60);
+  void afterStart(model.worldOf("f-2"));
+  await model.pass(60);
+  assert.equal(model.revisions, "new,new,new");
 });
 
 test("a new pod replaces the others only if none is ready", async () => {

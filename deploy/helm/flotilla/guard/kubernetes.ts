@@ -15,7 +15,7 @@ export interface Pod {
   /** Identifies one run of the node's container. */
   readonly run: string;
   readonly isReady: boolean;
-  /** Whether a container crashes, or cannot be started. */
+  /** Whether it finds no machine, or a container crashes or cannot be started. */
   readonly isFailing: boolean;
   /** The time at which its readiness last changed, or its node started if that is later. */
   readonly changedMs: number;
@@ -212,10 +212,13 @@ export class Kubernetes {
       ordinalOf(name) >= (set?.spec?.updateStrategy?.rollingUpdate?.partition ?? 0);
     const endMs = deletionTimestamp === undefined ? null : Date.parse(deletionTimestamp);
     const { initContainerStatuses = [], containerStatuses = [] } = pod.status ?? {};
-    const isFailing = [...initContainerStatuses, ...containerStatuses].some(
-      ({ state }) =>
-        state?.waiting?.reason !== undefined && !usualWaits.includes(state.waiting.reason),
-    );
+    const placed = pod.status?.conditions?.find(({ type }) => type === "PodScheduled");
+    const isFailing =
+      placed?.status === "False" ||
+      [...initContainerStatuses, ...containerStatuses].some(
+        ({ state }) =>
+          state?.waiting?.reason !== undefined && !usualWaits.includes(state.waiting.reason),
+      );
     const node = containerStatuses.find((each) => each.name === "flotilla");
     const times = [ready?.lastTransitionTime, node?.state?.running?.startedAt];
     const changedMs = Math.max(...times.map((time) => Date.parse(time ?? creationTimestamp)));

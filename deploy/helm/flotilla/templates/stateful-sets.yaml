@@ -40,7 +40,7 @@ spec:
     matchLabels: { app.kubernetes.io/name: {{ .name }} }
   template:
     metadata:
-      labels: { app.kubernetes.io/name: {{ .name }} }
+      labels: { app.kubernetes.io/name: {{ .name }}{{ if not $isApart }}, flotilla/may-share-machine: "true"{{ end }} }
       {{- with merge (ternary (dict "flotilla/placement" $why) dict $isApart) $annotations }}
       annotations: {{ toJson . }}
       {{- end }}
@@ -65,11 +65,13 @@ spec:
           {{- if $isApart }}
           # One machine with two voters could take a majority with it. A pod stays `Pending` until
           # a machine without a voter has room for it. To try Flotilla on fewer machines, leave out
-          # `affinity`, or set `allowSharedMachines` in the chart.
+          # `affinity` from the start, or set `allowSharedMachines` in the chart.
           requiredDuringSchedulingIgnoredDuringExecution:
             - topologyKey: kubernetes.io/hostname
               labelSelector:
                 matchLabels: { app.kubernetes.io/name: {{ .name }} }
+                # The rule of a placed pod also binds new pods, so spare those that may share.
+                matchExpressions: [{ key: flotilla/may-share-machine, operator: DoesNotExist }]
           {{- else }}
           preferredDuringSchedulingIgnoredDuringExecution:
             - weight: 100
