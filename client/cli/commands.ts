@@ -169,7 +169,8 @@ const keyCommands: readonly (CommandDescription | LocalCommandDescription)[] = [
       "--format <format>":
         "ndjson, etcd, consul, cloudflare, json, env or csv; recognised if not given",
       "--prefix <text>": "put this text before every key",
-      "--on-conflict <action>": "for keys that exist: overwrite (the default), skip or fail",
+      "--on-conflict <action>":
+        "for keys that exist: overwrite (the default for files), skip or fail",
       "--dry-run": "check the file and count its keys, but store nothing",
       "--skip <n>": "leave out the first n keys, to continue an import that has failed",
       "--partial":

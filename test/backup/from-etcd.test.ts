@@ -154,7 +154,13 @@ test("a running etcd moves into Flotilla, and on through a backup", { skip }, as
     const refusal = /would lack the changes after revision \d+: stop its writers, or add --partial/;
     assert.match(await from(await busy(), 1, "--namespace", "half"), refusal);
     assert.partialDeepStrictEqual(await namespace("GET", "half"), { state: "loading" });
-    assert.match(await from(await busy(), 1, "--prefix", "busy/"), refusal);
+    const said = await from(await busy(), 1, "--prefix", "busy/");
+    assert.match(said, refusal);
+    assert.match(said, /end of a lease.*Delete these keys with `flotilla del --prefix busy\/`/s);
+    for (const words of [["--prefix", "busy/"], ["--dry-run"]]) {
+      assert.match(await from(etcd.url, 4, ...words), /no exact copy.*Nothing was stored/s);
+    }
+    await from(etcd.url, 0, "--prefix", "busy/", "--on-conflict", "overwrite");
     await flotilla(0, "del", "--prefix", "busy/", "--yes");
   });
 

@@ -168,6 +168,8 @@ describe("import refuses a loss, unless an option accepts it", () => {
     ["a limit of etcd", etcd([kv], { more: true }), partial],
     ["a higher count of etcd", etcd([kv], { count: 2 }), partial],
     ["keys without values", etcd([{ key: "YQ==" }]), partial],
+    ["keys without values after a full dump", etcd([kv]) + etcd([{ key: "YQ==" }]), partial],
+    ["keys without values before a full dump", etcd([{ key: "YQ==" }]) + etcd([kv]), partial],
     [
       "a missing line",
       lines({ key: "a", value: "", export_start: true, export_count: 2 }),
@@ -184,10 +186,17 @@ describe("import refuses a loss, unless an option accepts it", () => {
     });
   }
 
-  test("but empty values, fields and files are none", async () => {
+  test("an empty file", async () => {
+    for (const content of ["", "\n"]) {
+      await assert.rejects(read(content), /empty.*--partial/);
+      assert.deepEqual((await read(content, undefined, partial[1])).items, []);
+    }
+  });
+
+  test("but empty values, fields and dumps are none", async () => {
     assert.deepEqual((await read(etcd([{ key: "Yg==" }, kv]))).values, { b: "", a: "b" });
     assert.deepEqual((await read("key,value,note\na,b,")).values, { a: "b" });
-    assert.match((await read("")).warnings, /empty/);
+    assert.deepEqual((await read(lines({ header }) + etcd([kv]))).values, { a: "b" });
   });
 
   test("and yields no key of a file without values", async () => {

@@ -188,6 +188,18 @@ test("export and import", async (context) => {
     );
   });
 
+  await context.test("tell an export without keys from an empty pipe", async () => {
+    const { stdout } = await run(url, ["export", "nothing/"]);
+    assert.equal((await run(url, ["import"], stdout)).stderr, "0 keys stored\n");
+    assert.equal((await run(url, ["import"], "")).code, 2);
+  });
+
+  await context.test("ask for the whole input after a pipe that was cut", async () => {
+    const first = '{"key":"cut","value":"","export_start":true}';
+    const { stderr } = await run(url, ["import"], first);
+    assert.match(stderr, /1 key stored.\n.* on a complete and correct input/);
+  });
+
   await context.test("have one moment or fail, whatever is written meanwhile", async () => {
     const filler = numbered(8000).map((line) => line.replace("new", "x".repeat(200)));
     await importFile(filler, "--prefix moment/m");

@@ -51,7 +51,7 @@ export async function* readItems(
       head += next.done === true ? "" : next.value;
     }
     if (hasEnded && head.trim() === "") {
-      context.warn("the file is empty");
+      new FileLine(context, 1).lack("the file is empty, as after a program that has failed");
       return;
     }
     const read = readers[format ?? (await recognise(head, context))];

@@ -41,8 +41,7 @@ export async function* readExport(
         await dropIncomplete(parts, context);
         const isLarge = fields["large"] !== undefined && fields["value"] === undefined;
         parts = isLarge ? new LargeValueParts(fields, where, context.keepsLarge === true) : null;
-        // The start marker shares a line with the first key, unless the export has no keys.
-        if (!isLarge && (fields["export_start"] !== true || Object.keys(fields).length > 1)) {
+        if (!isLarge && !hasOnlyMarkers(fields)) {
           yield where.item(fields, count === 0 && (await isFlatFile(fields, reader)));
           count++;
         }
@@ -71,6 +70,12 @@ export async function* readExport(
   } else if (declaredCount !== null && declaredCount > count) {
     last.lack(`the export had ${counted(declaredCount, "key")}, but this file has ${count}`);
   }
+}
+
+/** The markers share their lines with keys, unless the export has no keys. */
+function hasOnlyMarkers(fields: ItemFields): boolean {
+  const isMarker = (name: string): boolean => name === "export_start" || name === "export_count";
+  return fields["export_start"] === true && Object.keys(fields).every(isMarker);
 }
 
 /** Returns whether the first object of a file is no line of an export, and fits `readObject`. */
@@ -177,7 +182,7 @@ function cloudflareTtlMs(fields: ItemFields, where: FileLine): number | null {
   return Math.max(0, leftMs);
 }
 
-/** Number of keys without a value after which a file counts as one of `--keys-only`. */
+/** Number of keys without a value after which a dump counts as one of `--keys-only`. */
 const valuelessMax = 10_000;
 
 /** Reads the output of `etcdctl get -w json`, or only the objects of its list `kvs`. */
@@ -185,10 +190,18 @@ export async function* readEtcd(
   pieces: AsyncIterable<string>,
   context: ReadContext,
 ): AsyncGenerator<ImportItem> {
-  // etcd omits an empty value, so the first keys wait until one shows that the file has values.
+  // etcd omits an empty value, so the first keys wait until one shows that their dump has values.
   const held: ImportItem[] = [];
   let hasValues = context.mayBePartial;
-  for await (const [{ key, value, lease }, where] of etcdKeysOf(pieces, context)) {
+  for await (const next of etcdKeysOf(pieces, context)) {
+    if (next === "boundary") {
+      if (held.length > 0) {
+        break;
+      }
+      hasValues = context.mayBePartial;
+      continue;
+    }
+    const [{ key, value, lease }, where] = next;
     if (Number(lease ?? 0) !== 0 && context.dropsLeases !== true) {
       throw where.error(
         "the key has a lease, whose time is not in the file. Use --from-etcd, or add --drop-leases to store such keys for good",
@@ -207,10 +220,11 @@ export async function* readEtcd(
   }
 }
 
+/** Yields the keys, and a boundary before and after each list, because a file can join dumps. */
 async function* etcdKeysOf(
   pieces: AsyncIterable<string>,
   context: ReadContext,
-): AsyncGenerator<[ItemFields, FileLine]> {
+): AsyncGenerator<[ItemFields, FileLine] | "boundary"> {
   const reader = new JsonReader(pieces, context.name);
   for await (const _ of documentsOf(reader)) {
     const where = new FileLine(context, reader.line);
@@ -219,10 +233,12 @@ async function* etcdKeysOf(
     for await (const name of reader.names()) {
       if (name === "kvs") {
         count ??= 0;
+        yield "boundary";
         for await (const _ of reader.elements()) {
           yield await readNextObject(reader, context);
           count++;
         }
+        yield "boundary";
       } else {
         const { value } = await reader.value();
         if (["header", "more", "count", "key", "value", "lease"].includes(name)) {

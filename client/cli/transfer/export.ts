@@ -32,8 +32,8 @@ type KeyBatch = readonly (ExportedKey | { readonly line: object })[];
 
 /**
  * Prints keys with their values, one JSON document per line. The first and the last line carry a
- * mark, by which `import` notices a missing end. The marks have no lines of their own, because
- * programs rely on finding a key in every line.
+ * mark, by which `import` notices a missing end. The marks have a line of their own only in an
+ * export without keys, because programs rely on finding a key in every line.
  */
 export async function dump(input: Input, connection: Connection): Promise<void> {
   const { caller } = connection;
@@ -222,11 +222,12 @@ class ExportFile {
 
   /** Writes the last line. `count` is null if keys are missing. */
   async end(count: number | null): Promise<void> {
+    if (!this.#hasBegun) {
+      // An empty file is what a failed program leaves.
+      this.add({});
+    }
     if (count !== null) {
       this.#held &&= { ...this.#held, export_count: count };
-    } else if (!this.#hasBegun) {
-      // An empty file would be a complete export without keys.
-      this.add({});
     }
     await this.flush();
   }

@@ -1,12 +1,16 @@
+import { shellWord } from "../../../cluster/diagnosis/shell-word.ts";
 import { counted } from "../../../cluster/plural.ts";
-import { describeFailure, Exit } from "../base/failure.ts";
+import { hasCode } from "../../base/errors.ts";
+import { advised } from "../base/advice.ts";
+import { describeFailure, Exit, exitCodes } from "../base/failure.ts";
 import { UsageError, type Input } from "../base/input.ts";
 import { formatOf, note, printJson } from "../base/output.ts";
 import { startProgress } from "../base/progress.ts";
+import { FileError } from "../base/text-file.ts";
 import type { Connection } from "../connect/settings.ts";
 import { FileSource } from "../formats/file-source.ts";
 import { fileFormatOf, readItems, type FileFormat } from "../formats/formats.ts";
-import { FileLine, sizeOf, type ImportItem, type ReadContext } from "../formats/items.ts";
+import { FileLine, quoted, sizeOf, type ImportItem, type ReadContext } from "../formats/items.ts";
 import { EtcdGateway } from "./etcd/gateway.ts";
 import { NamespaceImport } from "./etcd/namespace.ts";
 import { EtcdSource } from "./etcd/native.ts";
@@ -45,7 +49,7 @@ export async function load(input: Input, connection: Connection): Promise<void> 
     importer.report(isDry);
   } catch (error) {
     const { code, text } = describeFailure(error);
-    const message = `${text}\n${importer.state()}`;
+    const message = `${text}\n${importer.state(error)}`;
     warnings.forEach((warning) => note(warning));
     if (received === null) {
       throw new Exit(code, message);
@@ -81,6 +85,9 @@ class Import {
   readonly #source: FileSource | EtcdSource;
   readonly #isJson: boolean;
   readonly #mayBeOld: boolean;
+  /** Whether no key may have the prefix yet. An earlier copy of etcd can have deleted keys. */
+  readonly #needsFreePrefix: boolean;
+  readonly #client: Connection["client"];
   readonly #target: ImportTarget;
   readonly #onConflict: OnConflict;
   readonly #skip: number;
@@ -100,6 +107,8 @@ class Import {
   ) {
     this.#isJson = formatOf(input) === "json";
     this.#mayBeOld = input.has("partial") || input.has("dryRun");
+    this.#needsFreePrefix = etcd !== null && input.text("onConflict") === undefined;
+    this.#client = connection.client;
     this.#format = fileFormatOf(input.text("format"));
     this.#onConflict = onConflictOf(input.text("onConflict"));
     this.#skip = input.count("skip", 0);
@@ -157,19 +166,46 @@ class Import {
   }
 
   /** Says after a failure what was stored, and how to continue. */
-  state(): string {
+  state(error: unknown): string {
     const pass = this.#writing;
     if (pass === null || pass.counts.stored + pass.counts.unknown === 0) {
       return "Nothing was stored.";
     }
     const { unknown } = pass.counts;
     const open = unknown === 0 ? "" : `; ${counted(unknown, "key")} may or may not be stored`;
+    const advice =
+      this.#source instanceof EtcdSource ? this.#etcdAdvice() : this.#fileAdvice(pass.done, error);
+    return `${summary(pass.counts, false)}${open}.\n${advice}`;
+  }
+
+  #fileAdvice(done: number, error: unknown): string {
+    const again = error instanceof FileError ? "on a complete and correct input" : "again";
     // Keys after the first failure may be stored, and would now count as conflicts.
-    const conflicts = this.#onConflict === "fail" ? " --on-conflict skip" : "";
-    // The next run reads another revision of etcd, in which the keys have other positions.
-    const skip = this.#source instanceof EtcdSource ? "" : ` --skip ${pass.done}`;
-    const options = skip + conflicts === "" ? " again" : ` with${skip}${conflicts}`;
-    return `${summary(pass.counts, false)}${open}.\nTo continue, run the same command${options}`;
+    const conflicts = this.#onConflict === "fail" ? ", with --on-conflict skip" : "";
+    const skip = `If the input begins with the same ${counted(done, "key")}, add --skip ${done}`;
+    return `To continue, run the same command ${again}${conflicts}. ${skip}`;
+  }
+
+  #etcdAdvice(): string {
+    const ownsPrefix = this.#needsFreePrefix && this.#prefix.length > 0;
+    const command = `flotilla del --prefix ${shellWord(this.#prefix.toString())}`;
+    const how = ownsPrefix ? ` with \`${command}\`` : "";
+    return `Delete these keys${how}, because the next run would keep those that etcd deletes. Then run the same command again`;
+  }
+
+  async #requireFreePrefix(): Promise<void> {
+    const choice = "To import among other keys, add --on-conflict overwrite, skip or fail.";
+    const keys = this.#client.list({ prefix: this.#prefix.toString(), keysOnly: true, limit: 1 });
+    try {
+      for await (const { key } of keys) {
+        const cause = `the key ${quoted(key)} exists, so the result would be no exact copy of etcd`;
+        const advice = `Delete the keys of an earlier import, or give a --prefix that no key has. ${choice}`;
+        throw new Exit(exitCodes.preconditionFailed, `${cause}\n${advice}`);
+      }
+    } catch (error) {
+      const advice = `The command must check that no key has the prefix. ${choice}`;
+      throw hasCode(error, "forbidden") ? advised(error, advice) : error;
+    }
   }
 
   /** Finds out what a write of these keys would do. */
@@ -204,6 +240,9 @@ class Import {
       }
       return preview(items);
     });
+    if (this.#needsFreePrefix) {
+      await this.#requireFreePrefix();
+    }
     // Only the cluster knows its limits, and whether it can store the state of a job.
     for (const item of new Set(Object.values(largest))) {
       const error = await this.#target.probe(item);

@@ -96,7 +96,9 @@ export class EtcdSnapshot {
     const { revision } = await EtcdSnapshot.take(this.#gateway);
     if (revision !== this.revision) {
       const lack = `has gone on to revision ${revision}, and the copy would lack the changes after revision ${this.revision}`;
-      throw new Error(`${this.#gateway.name} ${lack}: stop its writers, or add --partial`);
+      const advice =
+        "stop its writers, or add --partial. The end of a lease is a change, too: wait until the short ones have ended";
+      throw new Error(`${this.#gateway.name} ${lack}: ${advice}`);
     }
   }
 
