@@ -32,7 +32,7 @@ export function measureLoad(
   into: Instruments,
   disk: DiskSnapshot | null,
   processCount = 1,
-): Omit<NodeLoad, "leaderships"> {
+): Omit<NodeLoad, "leaderships" | "version"> {
   const { active } = performance.eventLoopUtilization();
   const { user, system } = process.cpuUsage();
   const processors = measureProcessors();

@@ -3,7 +3,6 @@ import { test } from "node:test";
 import { Flotilla } from "../../client/index.ts";
 import { startCluster } from "../support/cluster.ts";
 import { startShell } from "./input/shell.ts";
-import { refuses, startScriptedNode } from "./scripted-node.ts";
 
 test("calls on a prefix are applied once for a key of the program", async (context) => {
   const flags = ["--page-items-max=4", "--page-items-default=4"];

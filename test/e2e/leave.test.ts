@@ -2,7 +2,6 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setTimeout as delay } from "node:timers/promises";
 import { startCluster } from "../support/cluster.ts";
-import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
 import { Writers } from "../support/writers.ts";
 

@@ -2,7 +2,6 @@ import { html, nothing } from "lit-html";
 import uPlot from "uplot";
 import { colorOf, formatCount, formatMs } from "./format.js";
 import { history, record } from "./history.js";
-import { hidesFailures } from "./rates.js";
 import { state } from "./state.js";
 
 /**

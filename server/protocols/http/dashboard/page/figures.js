@@ -1,6 +1,5 @@
 import { html } from "lit-html";
 import { formatAge, formatBytes, formatCount, formatMs, plural } from "./format.js";
-import { hidesFailures } from "./rates.js";
 import { hasRunningJob, state } from "./state.js";
 import { isUp, keyShards, lastFailoverMs, leaderOf, levelOf, spareNodes } from "./verdict.js";
 
@@ -18,7 +17,7 @@ import { isUp, keyShards, lastFailoverMs, leaderOf, levelOf, spareNodes } from "
 export function figures(cluster) {
   const all = {
     ...sizeFigures(cluster),
-    "Requests per second": loadFigure(cluster),
+    "Requests per second": loadFigure(),
     "Nodes up": nodeFigure(cluster),
     "Shards working": shardFigure(cluster),
     "Last backup": backupFigure(cluster),
@@ -94,19 +93,15 @@ function sizeFigures(cluster) {
 /**
  * The requests that were served. Failed ones are named beside them.
  *
- * @param {Cluster} cluster
  * @returns {Figure}
  */
-function loadFigure(cluster) {
+function loadFigure() {
   const total = state.samples.at(-1)?.total;
   if (total === undefined) {
     return unknown("measuring");
   }
   const served = total.reads + total.writes;
   const value = formatCount(served);
-  if (served > 0 && hidesFailures(state.loads) && hasStoppedShard(cluster)) {
-    return { value, note: "failed ones included" };
-  }
   if (total.failed > 0) {
     const level = total.failed > served ? "bad" : "warn";
     return { value, note: `served, and ${formatCount(total.failed)} failed`, level };
