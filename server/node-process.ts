@@ -1,7 +1,6 @@
 import type { Activity } from "../cluster/daemon/service-manager.ts";
 import type { PeerCredentials } from "../cluster/transport/credentials.ts";
 import type { NodeId } from "../cluster/types.ts";
-import { LostFile } from "../storage/directory/lost-file.ts";
 import { DamagedRead } from "../storage/disk/lost-ranges.ts";
 import { schemeOf } from "./base/config/access.ts";
 import { openCertificates, watchCertificates } from "./base/config/certificates.ts";
@@ -174,11 +173,8 @@ export class NodeProcess {
   }
 
   #stopWithout(path: string): void {
-    const { config, directory, onFatal } = this.#wired;
-    // Somebody who stops a node and deletes its directory wants that directory gone.
-    onFatal(
-      this.#stopped === null ? directory.guard.rescue(path) : new LostFile(path, config.data, true),
-    );
+    const { directory, onFatal } = this.#wired;
+    onFatal(directory.guard.rescue(path, this.#stopped !== null));
   }
 
   #tick(): void {

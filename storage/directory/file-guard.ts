@@ -121,11 +121,13 @@ export class FileGuard {
   /**
    * Puts back what this process still has, and returns the reason to stop. It blocks the event
    * loop, so that nothing is acknowledged meanwhile. The process must end afterwards.
+   *
+   * @param isStopping true if the node was told to stop. A directory that is deleted stays so then.
    */
-  rescue(lost: string): LostFile {
+  rescue(lost: string, isStopping: boolean): LostFile {
     const { path, turnMarker } = this.#directory;
     attempt(() => this.#awaitQuiet());
-    const isOwn = attempt(() => this.#reclaim()) === true;
+    const isOwn = attempt(() => this.#reclaim(isStopping)) === true;
     if (isOwn) {
       attempt(() => writeFileSync(join(path, "witness"), turnMarker.record, { flush: true }));
       this.#records.forEach((file) => attempt(() => file.putBackIfMissing()));
@@ -147,23 +149,24 @@ export class FileGuard {
    * Returns whether the path has a directory of this instance. A deleted one is created again, so
    * that a start cannot found an empty cluster there. A moved one must be able to return.
    */
-  #reclaim(): boolean {
+  #reclaim(isStopping: boolean): boolean {
     const { path, instanceId } = this.#directory;
     const identity = join(path, "flotilla.json");
     if (existsSync(identity)) {
       return readFileSync(identity, "utf8").includes(`"instanceId": "${instanceId}"`);
     }
-    if (this.#records.get(identity)?.isMovedWithFolder !== false) {
+    if (isStopping || this.#records.get(identity)?.isMovedWithFolder !== false) {
       return false;
     }
-    if (!existsSync(path)) {
-      mkdirSync(path, { mode: 0o700 });
-    }
+    mkdirSync(path, { mode: 0o700, recursive: true });
     return true;
   }
 
-  /** Ends the checks. Can be called more than once. */
+  /** Ends the checks with a last round, while files can be put back. Can be called repeatedly. */
   close(): void {
+    if (existsSync(join(this.#directory.path, "flotilla.json"))) {
+      this.check();
+    }
     clearInterval(this.#timer);
     this.#onLost = null;
     for (const files of [this.#growing, this.#records]) {

@@ -60,13 +60,15 @@ export class PinnedFile {
     return isAt(dirname(this.#path), this.#folder);
   }
 
-  /** Returns whether a file that only grows was emptied or overwritten since an earlier call. */
+  /** Returns whether a file that only grows was emptied or overwritten. */
   wasEmptied(): boolean {
     const bytes = Buffer.alloc(headBytes);
-    const head =
-      readSync(this.#descriptor, bytes, 0, headBytes, 0) < headBytes ? 0 : bytes.readUInt32LE();
+    const hasHead = readSync(this.#descriptor, bytes, 0, headBytes, 0) === headBytes;
+    const head = hasHead ? bytes.readUInt32LE() : 0;
     this.#head ||= head;
-    return head !== this.#head;
+    // LevelDB goes on behind a hole. That also shows if no earlier call has seen the head.
+    const hasHole = hasHead && head === 0 && this.#path.endsWith(".log");
+    return hasHole || head !== this.#head;
   }
 
   /** Writes the content to the path, unless another folder has taken the place of its own. */

@@ -183,6 +183,33 @@ test("a single node whose files are deleted", { concurrency: 3 }, async (context
     assert.equal(await restart(), "refuses");
   });
 
+  add("notices a log that is emptied right after its first write", async () => {
+    const data = join(machine.folder, "young-logs");
+    cpSync(template, data, { recursive: true });
+    const node = await start(machine, data, new Map(first));
+    await node.ready();
+    globSync(join(data, "*/*.log")).forEach((path) => truncateSync(path));
+    await node.stops();
+  });
+
+  add("loses nothing when it is stopped right after a clean-up of *.log", async () => {
+    const { node, data, restart } = await running();
+    remove(data, "*/*.log");
+    node.child.kill();
+    assert.equal(await node.ended, 1);
+    assert.equal(await restart(), "whole");
+  });
+
+  add("founds no empty cluster after the parent of its directory was deleted", async () => {
+    const data = join(machine.folder, "parent", "data");
+    const values = new Map<string, string>();
+    const node = await start(machine, data, values);
+    await node.write();
+    remove(machine.folder, "parent");
+    await node.stops();
+    assert.equal(await outcomeOf(machine, data, values), "refuses");
+  });
+
   add("leaves the place of a moved directory free, and asks for no restart", async () => {
     const { node, data, restart } = await running();
     renameSync(data, `${data}-moved`);
