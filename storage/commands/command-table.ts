@@ -106,6 +106,11 @@ export function changesData(command: Command): boolean {
   return mayGrow(command) || needsOf(command).some(isChange);
 }
 
+/** Returns whether the result of a command shows rows to a client. */
+export function readsData(command: Command): boolean {
+  return needsOf(command).some(({ permission }) => permission === "read");
+}
+
 /** Returns the kind of deadline that applying a command now could add, or null. */
 export function deadlineOf(command: Command, shard: LeaderView): DeadlineKind | null {
   return describe(command.type).deadline(command, shard);

@@ -67,6 +67,13 @@ test("A single node with wrong rows has a finding, whose advice makes backups wo
   });
   assert.match(run("status").stdout, /\[wrong_rows\]/);
   assert.notEqual(run("backup", join(directory, "before")).status, 0);
+  // With this header, a read goes through the log.
+  const read = await fetch(`${urls[0]}/v1/txn`, {
+    method: "POST",
+    headers: { "content-type": "application/json", "idempotency-key": "a" },
+    body: JSON.stringify({ success: [{ op: "get", key: kept }] }),
+  });
+  assert.match(await read.text(), /"code":"damaged"/);
   for (const more of [advice.split(" "), []]) {
     flags.splice(0, Infinity, ...more);
     await cluster.stop("n1");

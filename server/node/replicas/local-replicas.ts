@@ -13,7 +13,7 @@ import { lastMoveOf } from "../../../cluster/sharding/shard-changes.ts";
 import { isNamespace } from "../../../cluster/sharding/namespaces.ts";
 import { metaShard, type ShardId } from "../../../cluster/types.ts";
 import type { Database } from "../../../storage/disk/database.ts";
-import { changesData, mayGrow } from "../../../storage/commands/command-table.ts";
+import { changesData, mayGrow, readsData } from "../../../storage/commands/command-table.ts";
 import { encodeEntryPayload } from "../../../storage/commands/entry-payload.ts";
 import type { CommandEnvelope } from "../../../storage/commands/commands.ts";
 import { hasRecords, type RestoreMark } from "../../../storage/commands/restore-commands.ts";
@@ -227,12 +227,16 @@ export class LocalReplicas implements NodeReplicas {
     isDiskLow: boolean,
   ): Shortage | null {
     const fault = this.faultOf(shard);
-    if (fault !== null && changesData(envelope.command)) {
+    const { command } = envelope;
+    if (
+      fault !== null &&
+      (changesData(command) || (fault === "right_rows" && readsData(command)))
+    ) {
       return fault;
     }
     const isLeader = this.multiRaft.replica(shard)?.raft.isLeader === true;
     const machine = isLeader ? this.machine(shard) : null;
-    if (isDiskLow && mayGrow(envelope.command, machine?.view)) {
+    if (isDiskLow && mayGrow(command, machine?.view)) {
       return "disk";
     }
     const kind = machine?.deadlineAddedBy(envelope) ?? null;
