@@ -186,7 +186,7 @@ class Program {
     process.on("uncaughtException", onUnexpected);
     process.on("unhandledRejection", onUnexpected);
     try {
-      checkMounts(settings, log);
+      checkMounts(settings);
       checkOwner(settings, log);
       if (!this.#isFurther) {
         await linkDefaultData(settings);

@@ -74,6 +74,19 @@ test("a list that takes longer than a caller waits goes to the next callers", as
   assert.match(await askAndWait(15), /is slow/, "an old list does not hide an outage for ever");
 });
 
+test("an unreadable folder may have keys only if it has the name of a backup", async (context) => {
+  context.mock.method(MemoryTarget.prototype, "read", () => {
+    throw new BackupError("target", "permission denied");
+  });
+  const found = [];
+  for (const name of ["lost+found", "20260303T104510Z-5bac58ad5c76-1"]) {
+    const target = new MemoryTarget();
+    await target.below(name).publish("manifest.json", Buffer.from("{}"));
+    found.push(await storeIn(target, null).hasKeys());
+  }
+  assert.deepEqual(found, [false, true]);
+});
+
 test("a sign of life that fails slowly holds no segment back", async (context) => {
   const { site, cluster, work, latest } = await begin();
   const { replace } = MemoryTarget.prototype;
@@ -99,7 +112,7 @@ test("a sign of life that fails slowly holds no segment back", async (context) =
 });
 
 describe("An idle cluster", () => {
-  test("sends at most 20,000 requests a day, and a sign of life in each interval", async () => {
+  test("sends at most 30,000 requests a day, and a sign of life in each interval", async () => {
     const { site, cluster } = await begin();
     let requests = 0;
     site.gate = async (_kind, effect) => (requests++, effect());
@@ -109,7 +122,7 @@ describe("An idle cluster", () => {
       assert.ok(site.now - Number(sign?.untilMs) <= intervalMs);
       assert.equal(sign?.manifest.lineage?.interval_ms, intervalMs);
     }
-    assert.ok(requests <= 20_000, `${requests} requests`);
+    assert.ok(requests <= 30_000, `${requests} requests`);
     assert.equal(cluster.status?.hasPoint, true);
   });
 

@@ -173,7 +173,9 @@ describe("a node under a service manager", () => {
     assert.equal(await node.ended, 1);
     assert.deepEqual(await readdir(at("disk")), []);
     const other = await startNode(machine, ["--data=n1", "--backup-target=disk/backups"], options);
-    await other.says(/the backup target is on a file system of \/etc\/fstab/);
+    await other.says(/no cluster is founded.*backups is on a file system of \/etc\/fstab/);
+    assert.equal(await other.ended, 1);
+    assert.deepEqual(await readdir(at("disk")), []);
   });
 });
 

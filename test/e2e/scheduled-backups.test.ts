@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
 import { randomBytes } from "node:crypto";
-import { mkdir, readdir, rename, rm, writeFile } from "node:fs/promises";
+import { mkdir, readdir, rename, rm, rmdir, writeFile } from "node:fs/promises";
 import { basename, join } from "node:path";
 import { test } from "node:test";
 import { type BackupStatus, Flotilla } from "../../client/index.ts";
@@ -122,12 +122,13 @@ test("a node writes nothing below a lost mount, and goes on without a gap", asyn
   await until("a point", (it) => it.lastVerified && it.continuous?.pointAt);
   await cluster.stop("n1");
   await rename(target, away);
-  await mkdir(target);
+  await mkdir(join(target, "by-hand"), { recursive: true });
   await cluster.restart("n1");
   await client.put("a", "1");
   await until("a failed backup", (it) => it.lastFailure?.reason.includes("mount it"));
   await until("a failed segment", (it) => it.continuous?.waiting?.includes("mount it"));
-  assert.deepEqual(await readdir(target), []);
+  assert.deepEqual(await readdir(target), ["by-hand"]);
+  await rmdir(join(target, "by-hand"));
   await rename(away, target);
   const since = new Date();
   await until("a newer point", (it) => Number(it.continuous?.pointAt) > Number(since));

@@ -100,7 +100,7 @@ export async function promote(input: Input, { caller }: Connection): Promise<voi
     check: () => post(caller, pathWith(`${paths.restores}/finish`, finishQuery), new Uint8Array(0)),
     onSource: async (source, found) => {
       if (found.needs_records && !isDrill && !input.has("closeSource")) {
-        await refuseIfAlive(source, found, { ...options, nowMs: Date.now() });
+        await refuseIfAlive(source, found, options);
       }
     },
     finish: (run, outline) => finishWhole(input, caller, { run, outline }),

@@ -24,7 +24,6 @@ export interface OpeningStandby {
 
 /** The dependencies of `refuseIfAlive`, which a simulator can replace. */
 export interface AliveCheckOptions {
-  readonly nowMs: number;
   readonly sleep: (ms: number) => Promise<void>;
   readonly note: (text: string) => void;
 }
@@ -35,11 +34,14 @@ const writeMs = 10_000;
 const later =
   "The promoted cluster stores it as soon as it can, if it has continuous backup in the target of the source.";
 
-/** Throws if the source stores a sign of life before its next one is overdue. */
+/**
+ * Throws if the source stores a sign of life within two of its intervals. The age of its last one
+ * cannot shorten that wait, because the clock of this machine may be ahead.
+ */
 export async function refuseIfAlive(
   { target, keys }: Pick<StandbySource, "target" | "keys">,
   { chain }: Standby,
-  { nowMs, sleep, note }: AliveCheckOptions,
+  { sleep, note }: AliveCheckOptions,
 ): Promise<void> {
   // Any copy of the source counts, because the record closes them all.
   const read = () => {
@@ -47,13 +49,9 @@ export async function refuseIfAlive(
     return readLastSigns(target, sourceIn(chain).cluster, options);
   };
   const before = await read();
-  const waits = before.map(
-    ({ manifest, untilMs }) =>
-      2 * (manifest.lineage?.interval_ms ?? 0) - Math.max(0, nowMs - untilMs),
-  );
-  const waitMs = Math.max(0, ...waits);
+  const waitMs = 2 * Math.max(0, ...before.map((it) => it.manifest.lineage?.interval_ms ?? 0));
   if (waitMs > 0) {
-    note(`Checking for up to ${timeText(waitMs)} that the source has stopped.`);
+    note(`Checking for ${timeText(waitMs)} that the source has stopped.`);
   }
   for (let leftMs = waitMs; leftMs > 0; leftMs -= pollMs) {
     await sleep(Math.min(leftMs, pollMs));
@@ -89,6 +87,9 @@ export async function storeRecord(
   const facts = { ...names, chain, applied, revision, pointMs: Date.parse(pointAt) };
   const before = await readPromotionFiles(target, cluster, options.signal).catch(() => []);
   try {
+    if ((await readLastSigns(target, cluster, options)).length === 0) {
+      throw new Error(`${source.name} has nothing of the source, and may not be mounted`);
+    }
     await writePromotion(target, facts, options);
   } catch (error) {
     const why = `the target has not stored the record of this promotion (${messageOf(error)})`;

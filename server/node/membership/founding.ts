@@ -12,7 +12,6 @@ import { decodeMap, encodeMap } from "../../../cluster/sharding/map-json.ts";
 import type { NodeId } from "../../../cluster/types.ts";
 import type { Config } from "../../base/config/config.ts";
 import type { ClusterNodeOptions, NodeHome } from "../replicas/node-options.ts";
-import { MembershipRefusal } from "./refusal.ts";
 
 interface FoundingOptions extends Pick<ClusterNodeOptions, "targetHasKeys"> {
   readonly config: Pick<Config, "shards" | "replicationFactor" | "awaitRestore">;
@@ -176,7 +175,8 @@ export class Founding {
     }
     this.#targetHasKeys ??= targetHasKeys().catch((error: unknown) => {
       this.#targetHasKeys = undefined;
-      throw new MembershipRefusal(
+      // The trouble may pass, so a service manager should start the node again.
+      throw new Error(
         `no cluster is founded while --backup-target may have keys that await their restore: ${messageOf(error)}. Repair the target, or give --await-restore=true or false`,
       );
     });

@@ -20,6 +20,7 @@ import { Metrics } from "../../telemetry/metrics.ts";
 import { startTracing, type Tracing } from "../../base/tracing/tracing-start.ts";
 import type { ArchiverOptions } from "../../control/backup/continuous/archiver.ts";
 import type { Outputs } from "./outputs.ts";
+import { lookUpUnmounted } from "./mounts.ts";
 
 /** The parts that exist before the node itself. */
 export interface NodeParts {
@@ -136,8 +137,8 @@ async function openBackupStores({
   }
   const { openStore } = await import("../../control/backup/schedule/target-store.ts");
   const { TargetArchive } = await import("../../control/backup/continuous/target-archive.ts");
-  const backupStore = await openStore(backupTarget, backupKeyFile).catch((error: Error) =>
-    blame(hasCode(error, "key") ? "backupKeyFile" : "backupTarget")(error),
+  const backupStore = await openStore(backupTarget, backupKeyFile, lookUpUnmounted).catch(
+    (error: Error) => blame(hasCode(error, "key") ? "backupKeyFile" : "backupTarget")(error),
   );
   return {
     backupStore,

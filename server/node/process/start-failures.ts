@@ -10,13 +10,12 @@ import {
 } from "node:fs";
 import { dirname, join, resolve } from "node:path";
 import { codeOf } from "../../../cluster/errors.ts";
-import { parseTarget } from "../../../storage/backup/targets/open-target.ts";
 import { StoreFailure, type StoreFailureCode } from "../../../storage/disk/failure.ts";
 import type { Config } from "../../base/config/config.ts";
 import { labelOf, WrongSetting } from "../../base/config/paths.ts";
 import type { Log } from "../../base/runtime/log.ts";
 import { MembershipRefusal } from "../membership/refusal.ts";
-import { isUnmounted, lookUpUnmounted } from "./mounts.ts";
+import { isUnmounted } from "./mounts.ts";
 
 /** Failures of a data directory that stay until an operator acts. */
 const lastingCodes: readonly StoreFailureCode[] = [
@@ -137,7 +136,7 @@ export function checkOwner({ data, config }: Config, log: Log): void {
  * Throws if the data directory would be created in the place of a disk that is not mounted. The
  * cluster would take it for a new disk, and refuse the real one from then on.
  */
-export function checkMounts({ data, backupTarget }: Config, log: Log): void {
+export function checkMounts({ data }: Config): void {
   const text = "is on a file system of /etc/fstab that is not mounted";
   if (isUnmounted(data) && !existsSync(join(data, "flotilla.json"))) {
     throw new StartFailure(`${resolve(data)} ${text}. Mount it, or remove its line there`);
@@ -147,14 +146,6 @@ export function checkMounts({ data, backupTarget }: Config, log: Log): void {
       const link = `${path} is a link to ${readlinkSync(path)}, which does not exist`;
       throw new StartFailure(`${labelOf("data")}: ${link}. Mount its disk, or create it`);
     }
-  }
-  if (backupTarget !== null && parseTarget(backupTarget) === null) {
-    // The target may be a dead mount, for which neither the start nor a signal may wait.
-    void lookUpUnmounted(backupTarget).then((isLate) => {
-      if (isLate) {
-        log.warn({ backups: resolve(backupTarget) }, `the backup target ${text}`);
-      }
-    });
   }
 }
 

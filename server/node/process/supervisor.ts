@@ -136,7 +136,7 @@ export class ProcessSupervisor {
   }
 
   async #check(): Promise<void> {
-    checkMounts({ ...this.#options.config, backupTarget: null }, this.#log);
+    checkMounts(this.#options.config);
     checkOwner(this.#options.config, this.#log);
     const uncertified = await this.#places.check();
     this.#newcomers = await this.#places.newcomers();

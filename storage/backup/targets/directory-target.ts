@@ -19,7 +19,7 @@ import { codeOf } from "../../../cluster/errors.ts";
 import { measureSpace } from "../../directory/disk-space.ts";
 import { syncDirectory } from "../../disk/durable-file.ts";
 import { BackupError, causeOf, damaged } from "./backup-error.ts";
-import { type FilePart, pathOf, type TargetListing, type Target } from "./target.ts";
+import { type FilePart, ownFolder, pathOf, type TargetListing, type Target } from "./target.ts";
 
 const readBytes = 1024 * 1024;
 /** Bytes between syncs. One sync of a whole file would stall a node on the same disk. */
@@ -30,17 +30,16 @@ const noLinks = ["EPERM", "ENOTSUP", "ENOSYS"];
 const lostAnswers = ["EIO", "ETIMEDOUT", "ESTALE", "EINTR"];
 /** Space that a backup leaves free. A node on the same disk ends if one of its writes fails. */
 const spare = { share: 1 / 16, bytesMax: 64 * 1024 * 1024 };
-/**
- * The names of chains, segments and scheduled backups, which count as folders even if they are
- * links. A link of another name, such as `latest`, would make retention see one backup twice.
- */
-const ownFolder = /^(changes-[\w-]+-\d+|\d{9}|\d{8}T\d{6}Z-.+-\d+)$/;
+/** A file with this name marks a directory without backups as the right one. */
+const markFile = "flotilla-backups";
 
 /** The directory in which a cluster keeps its backups. */
 export interface TargetRoot {
   readonly path: string;
-  /** Whether the cluster has stored a backup there. An empty directory is then a lost mount. */
+  /** Whether the cluster has stored a backup there. A directory without any is a lost mount. */
   isInUse: boolean;
+  /** Resolves to whether the system plans a file system for the path that it has not mounted. */
+  readonly isUnmounted: (path: string) => Promise<boolean>;
 }
 
 /** A directory as a target. Only the owner may read the files and directories that it creates. */
@@ -183,18 +182,28 @@ export class DirectoryTarget implements Target {
 
   /** Throws if files would seem lost, or be written to the disk below a mount point. */
   async #requireMount(): Promise<void> {
-    if (this.#root?.isInUse === true && (await isEmpty(this.#root.path))) {
+    if (this.#root === null) {
+      return;
+    }
+    const { path, isInUse, isUnmounted } = this.#root;
+    if (await isUnmounted(path)) {
       throw new BackupError(
         "target",
-        `${this.#root.path} has had backups, but is missing or empty: mount it. If you have emptied it on purpose, create any file in it`,
+        `${path} is on a file system of /etc/fstab that is not mounted: mount it, or remove its line there`,
+      );
+    }
+    if (isInUse && (await lacksBackups(path))) {
+      throw new BackupError(
+        "target",
+        `${path} has had backups, but has none now: mount it. If you have deleted them on purpose, create the file ${markFile} in it`,
       );
     }
   }
 }
 
-async function isEmpty(path: string): Promise<boolean> {
+async function lacksBackups(path: string): Promise<boolean> {
   try {
-    return (await readdir(path)).length === 0;
+    return !(await readdir(path)).some((name) => name === markFile || ownFolder.test(name));
   } catch (error) {
     return codeOf(error) === "ENOENT";
   }

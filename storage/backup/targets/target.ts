@@ -1,3 +1,9 @@
+/**
+ * The names of chains, segments and scheduled backups. They count as folders even if they are
+ * links. A link of another name, such as `latest`, would make retention see one backup twice.
+ */
+export const ownFolder = /^(changes-[\w-]+-\d+|\d{9}|\d{8}T\d{6}Z-.+-\d+)$/;
+
 /** The names in a target, in no particular order. */
 export interface TargetListing {
   readonly files: readonly string[];

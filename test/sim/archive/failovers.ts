@@ -88,11 +88,10 @@ export class Failovers {
     await this.#pass(lookMs, true);
   }
 
-  /** Does the check of `promote`. A clock that is ahead of the source's would hide that source. */
+  /** Does the check of `promote`. */
   async #watch(standby: Standby, isAlive: boolean): Promise<void> {
     const site = this.#site;
-    const nowMs = site.now + this.#source.skews.holder - site.random.pick([0, hourMs]);
-    const options = { nowMs, sleep: (ms: number) => site.time.pause(ms), note() {} };
+    const options = { sleep: (ms: number) => site.time.pause(ms), note() {} };
     let outcome = "";
     void site.time
       .pause(0)
@@ -108,8 +107,6 @@ export class Failovers {
 
   async #replace(next: ModelCluster): Promise<void> {
     next.start();
-    // A cluster that rests looks only in every thirtieth round, or after a write.
-    this.#isIdle = false;
     await this.#pass(3 * lookMs);
     this.#checkClosed(next);
   }
@@ -152,8 +149,6 @@ export class Failovers {
       await this.#pass(lookMs);
       await (random.chance(0.5) && this.#restart());
       next.start();
-      // The next write ends a rest.
-      this.#isIdle = false;
       await this.#pass(lookMs);
     }
     await this.#pass(lookMs);

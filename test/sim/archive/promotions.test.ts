@@ -15,6 +15,7 @@ import {
 import type { Target } from "../../../storage/backup/targets/target.ts";
 import type { Command } from "../../../storage/commands/commands.ts";
 import { isWhole } from "../../../storage/commands/restore-commands.ts";
+import { MemoryTarget } from "../node/memory-target.ts";
 import { continuous, startAt, stored, takeBase } from "../node/continuous.ts";
 import { on } from "../node/going-back.ts";
 import type { ScriptedCluster } from "../node/scripted-cluster.ts";
@@ -294,6 +295,11 @@ test("the record precedes the opening, and a refused promotion takes it back", a
     kind === "write" ? Promise.reject(new BackupError("target", "it is read-only")) : effect(),
   );
   await assert.rejects(promote(commandFor(standby, readOnly)), /read-only[^]*--without-target/);
+  const unmounted = commandFor(standby, new MemoryTarget());
+  await assert.rejects(
+    on(standby, "n1", () => unmounted.promote({ allowsOlder: true })),
+    /not be mounted[^]*--without-target/,
+  );
   assert.equal(await put(standby, "a"), "restoring");
   await promote(undefined, true);
   assert.equal(await put(standby, "a"), "ok");

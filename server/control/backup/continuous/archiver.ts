@@ -201,7 +201,6 @@ export class Archiver implements ContinuousBackup {
       new PromotionChecker(this.#core, {
         store: store.promotions,
         contact: this.#contact,
-        writer,
         close: this.#options.close,
       });
     this.#dueMs = -Infinity;

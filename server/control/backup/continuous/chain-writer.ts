@@ -52,7 +52,7 @@ const changesPerBaseMin = 4_000_000;
 const roundsPerInspection = 3;
 /**
  * A token bucket for an idle cluster's reads of the target: its initial size, and refill per round.
- * With the two requests of each round, the total stays below 20,000 a day at the default interval.
+ * With the three requests of a round, the total stays below 30,000 a day at the default interval.
  */
 const idleReads = { first: 600, perRound: 0.235 };
 /** A lineage drops deleted bases once it lists `tidy` of them, and live ones above `max`. */
@@ -117,16 +117,6 @@ export class ChainWriter {
   /** Whether an inspection has confirmed that the end of the chain can be restored. */
   get isRestorable(): boolean {
     return this.#last !== null && this.#confirmed !== null;
-  }
-
-  /** Whether the cluster has been idle long enough to exhaust its budget of reads. */
-  get isIdle(): boolean {
-    return this.#readBudget <= 0;
-  }
-
-  /** Counts a request outside the rounds against `idleReads`. */
-  spendRead(): void {
-    this.#readBudget = Math.max(-idleReads.first, this.#readBudget - 1);
   }
 
   get needsBase(): boolean {

@@ -17,7 +17,6 @@ import {
 import type { NodeCore } from "../../../routing/node-core.ts";
 import type { Work } from "../schedule/store.ts";
 import { Task } from "../schedule/task.ts";
-import type { ChainWriter } from "./chain-writer.ts";
 import { holdMs, type TargetContact } from "./target-contact.ts";
 import type { FoundPromotion, TargetPromotions } from "./target-promotions.ts";
 
@@ -25,13 +24,10 @@ import type { FoundPromotion, TargetPromotions } from "./target-promotions.ts";
 export interface PromotionCheckerOptions {
   readonly store: TargetPromotions;
   readonly contact: TargetContact;
-  readonly writer: Pick<ChainWriter, "isIdle" | "spendRead">;
   /** Closes the cluster, unless another closure has begun since the verdict. */
   readonly close: (promotion: KnownPromotion) => Promise<unknown>;
 }
 
-/** An idle cluster checks only once in this many intervals. Its rounds still prove contact. */
-const idleIntervals = 30;
 /** How late a round may be before a check replaces it, and the first backoff after a failure. */
 const lateMs = 1500;
 const retryMs = 500;
@@ -73,11 +69,11 @@ export class PromotionChecker {
   /** Must be called with each tick. */
   tick(): void {
     const { clock, config } = this.#core.env;
-    const { writer, contact } = this.#options;
+    const { contact } = this.#options;
     const intervalMs = config.backupSegmentInterval;
     this.#task?.poll(config.backupTimeout);
     const isDue =
-      clock() - this.#checkedMs >= intervalMs * (writer.isIdle ? idleIntervals : 1) ||
+      clock() - this.#checkedMs >= intervalMs ||
       (contact.contactAgeMs >= intervalMs + lateMs && contact.isServing) ||
       this.#isClosingDue;
     if (isDue && clock() >= this.#retry.atMs) {
@@ -148,16 +144,11 @@ export class PromotionChecker {
 
   async #checkOnce(work: Work): Promise<void> {
     const { env, meta } = this.#core;
-    const { store, contact, writer, close } = this.#options;
+    const { store, contact, close } = this.#options;
     const startedMs = env.clock();
-    writer.spendRead();
     const record = await store.read(work, (problem) =>
       this.#warn(`the record of a promotion is unusable, and closes nothing: ${problem.message}`),
     );
-    if (record !== null) {
-      // The read has also probed for a further record.
-      writer.spendRead();
-    }
     const { isAway, isServing } = contact;
     // A node that has just returned may not know of an earlier verdict yet.
     if ((isAway || this.#isNew(record)) && !(await meta.confirm())) {

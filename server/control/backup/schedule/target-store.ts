@@ -7,11 +7,14 @@ import { expireSegments } from "../../../../storage/backup/continuous/expiry.ts"
 import { type BackupKey, readKeyFile } from "../../../../storage/backup/files/encryption.ts";
 import { type Inventory, takeInventory } from "../../../../storage/backup/archive/inventory.ts";
 import { storedBytesOf } from "../../../../storage/backup/files/manifest.ts";
-import { DirectoryTarget } from "../../../../storage/backup/targets/directory-target.ts";
+import {
+  DirectoryTarget,
+  type TargetRoot,
+} from "../../../../storage/backup/targets/directory-target.ts";
 import { openTarget, parseTarget } from "../../../../storage/backup/targets/open-target.ts";
 import { acceptingLoss } from "../../../../storage/backup/partial.ts";
 import { readBackup } from "../../../../storage/backup/read.ts";
-import type { Target } from "../../../../storage/backup/targets/target.ts";
+import { ownFolder, type Target } from "../../../../storage/backup/targets/target.ts";
 import { writeBackup } from "../../../../storage/backup/write.ts";
 import { systemTimers } from "../../../base/runtime/timers.ts";
 import { type BackupStore, type StoredBackup, PartlyStored } from "./store.ts";
@@ -29,12 +32,16 @@ const inventoryMs = { wait: 8000, work: 120_000, reuse: 2000, keep: 5 * 60_000 }
  * Returns the store for a directory or an S3 address. Rejects if the address or the key file is
  * wrong. It does not touch the target, so an outage of the target cannot stop a node.
  */
-export async function openStore(text: string, keyFile: string | null): Promise<TargetStore> {
+export async function openStore(
+  text: string,
+  keyFile: string | null,
+  isUnmounted: TargetRoot["isUnmounted"],
+): Promise<TargetStore> {
   const key = keyFile === null ? null : await readKeyFile(keyFile);
   if (parseTarget(text) !== null) {
     return storeIn(await openTarget(text), key);
   }
-  const root = { path: resolve(text), isInUse: false };
+  const root = { path: resolve(text), isInUse: false, isUnmounted };
   return {
     ...storeIn(new DirectoryTarget(root.path, root), key),
     onStored: (target) => void (root.isInUse = dirname(target) === root.path),
@@ -107,8 +114,11 @@ async function hasKeys(parent: Target, signal: AbortSignal): Promise<boolean> {
       return true;
     }
   }
-  return (await listBackups(parent, signal)).some(({ manifest, problem }) =>
-    manifest === null ? problem?.code !== "missing" : allKeysOf(manifest.counts) > 0,
+  // Other folders may be unreadable, too, such as `lost+found`.
+  return (await listBackups(parent, signal)).some(({ name, manifest, problem }) =>
+    manifest === null
+      ? problem?.code !== "missing" && (problem?.code !== "target" || ownFolder.test(name))
+      : allKeysOf(manifest.counts) > 0,
   );
 }
 
