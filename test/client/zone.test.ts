@@ -8,7 +8,7 @@ import { listen } from "../support/sockets.ts";
 
 /** n1 leads the only shard, and n3 has a replica of it. n2 has none. */
 const zones = { n1: "eu", n2: "us", n3: "us" };
-const shards = [{ shard: 1, leader: "n1", voters: ["n1", "n3"] }];
+const shards = [{ shard: 1, leader: "n1", voters: ["n1", "n3"], learners: [] }];
 
 /** Starts nodes without keys, and a client that knows only n1. */
 async function start(context: TestContext, zone: string) {

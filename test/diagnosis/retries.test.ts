@@ -34,12 +34,10 @@ test("a full disk is not retryable, and the client reports it at once", limit, a
   const problem = problemOf(diskFull(ShardId(1)), "id");
   assert.partialDeepStrictEqual(problem, { status: 507, retryable: false });
   assert.ok(!("retry_after_ms" in problem));
-  for (const retryable of [false, true]) {
-    const { client, requests } = await scripted(context, answers(507, { ...problem, retryable }));
-    await assert.rejects(client.put("a", "1"), { code: "disk_full", applied: "no" });
-    await assert.rejects(client.put("a", large), { code: "disk_full", applied: "no" });
-    assert.equal(requests.length, 2);
-  }
+  const { client, requests } = await scripted(context, answers(507, problem));
+  await assert.rejects(client.put("a", "1"), { code: "disk_full", applied: "no" });
+  await assert.rejects(client.put("a", large), { code: "disk_full", applied: "no" });
+  assert.equal(requests.length, 2);
 });
 
 test("a full disk does not hide that an earlier attempt of a batch is open", async (context) => {

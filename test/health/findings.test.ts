@@ -59,7 +59,7 @@ function verdictIn(scene: Scene) {
       ...{ node_id: id, state: "active", is_connected: id === nodeId || reached.includes(id) },
       ...scene.nodes?.[id],
     }));
-    const shard = { shard: 1, leader: "n1", voters: ids, ...scene.shard?.(nodeId) };
+    const shard = { shard: 1, leader: "n1", voters: ids, learners: [], ...scene.shard?.(nodeId) };
     const role = shard.leader === nodeId ? "leader" : "follower";
     const shards = [{ ...shard, local: { role, term: 1, ...scene.local?.(nodeId) } }];
     const settings = { feature_level: newestFeatureLevel, replication_factor: 3 };
