@@ -113,7 +113,8 @@ export class MemoryService implements ClusterService {
     loadNamespace: noRestore,
   };
   /** Only a meta shard keeps these answers. */
-  readonly keyedChange = () => null;
+  /** There is no meta shard to keep notes. */
+  readonly keyedChange = () => undefined;
   readonly map: ClusterMap;
   readonly operations: ClusterOperations;
   readonly namespaces: ClusterService["namespaces"];
