@@ -302,7 +302,7 @@ const interruptions: Cases = {
 
   async "holds nothing after an abort during the first renewal"({ context, url, connect, client }) {
     for (const method of ["lock", "take"] as const) {
-      await client.put("{late}a", "1");
+      await client.put("{late}a/1", "1");
       const stop = new AbortController();
       const proxy = await startLossyProxy(context, url, (request) => {
         if (request.method === "POST") {
@@ -314,9 +314,9 @@ const interruptions: Cases = {
         }
         return false;
       });
-      const call = connect(proxy)[method]("{late}a", { ttl: "4s", signal: stop.signal });
+      const call = connect(proxy)[method]("{late}a/", { ttl: "4s", signal: stop.signal });
       await assert.rejects(call, { name: "AbortError" });
-      assert.equal(await client.holder("{late}a"), null);
+      assert.equal(await client.holder(method === "lock" ? "{late}a/" : "{late}a/1"), null);
     }
   },
 
@@ -362,8 +362,7 @@ test("a view has every method of the client that is not for the whole cluster", 
   );
 });
 
-test("an unknown option of a client causes one warning with advice", (context) => {
-  const warn = context.mock.method(console, "warn", () => {});
+test("an unknown option of a client is refused with advice", () => {
   for (const [Client, option, advice] of [
     [Flotilla, "prefix", /"prefix".*client\.within/],
     [browser.Flotilla, "keyPrefix", /"keyPrefix".*client\.within/],
@@ -372,10 +371,7 @@ test("an unknown option of a client causes one warning with advice", (context) =
     [Flotilla, "url", /did you mean "endpoints"/],
     [Flotilla, "colour", /the options are endpoints, /],
   ] as const) {
-    warn.mock.resetCalls();
-    times(2, () => new Client({ endpoints: "http://127.0.0.1:1", timeout: 5, [option]: "x" }));
-    assert.equal(warn.mock.callCount(), 1);
-    assert.match(String(warn.mock.calls[0]?.arguments[0]), advice);
+    assert.throws(() => new Client({ endpoints: "http://127.0.0.1:1", [option]: "x" }), advice);
   }
 });
 

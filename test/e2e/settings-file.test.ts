@@ -54,6 +54,7 @@ test(
       `FLOTILLA_PEER_PORT=${port + 1}`,
       "FLOTILLA_BACKUP_TARGET=s3://bucket/path",
       "FLOTILLA_BACKUP_INTERVAL=1s",
+      "FLOTILLA_AWAIT_RESTORE=false",
       "AWS_ACCESS_KEY_ID=id-of-file",
       "AWS_SECRET_ACCESS_KEY=hush",
       "NODE_EXTRA_CA_CERTS=ca.crt",

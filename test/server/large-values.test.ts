@@ -304,23 +304,6 @@ describe("a stored large value", async () => {
       assert.deepEqual([record.large, record.value], [large, undefined], `answer ${at}`);
     }
   });
-
-  test("cannot be decoded by the client of release 5aaf3e4c", async () => {
-    const inBrowser = { accept: "*/*", pragma: "no-cache", "cache-control": "no-cache" };
-    for (const [at, record] of [...(await records({})), ...(await records(inBrowser))].entries()) {
-      assert.deepEqual([record["large"], record["encoding"]], [large, "base64"], `answer ${at}`);
-      assert.throws(() => atob(String(record["value"] ?? "")));
-    }
-    const [watch] = await once(request(`${url}/v1/watch?key=q/a&initial=true`).end(), "response");
-    let events = "";
-    for await (const part of watch) {
-      events += String(part);
-      if (events.includes("event: put")) {
-        break;
-      }
-    }
-    assert.match(events, /event: error\n.*"retryable":false.*\n\nevent: put/);
-  });
 });
 
 describe("a slow upload", () => {

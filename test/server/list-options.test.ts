@@ -75,7 +75,10 @@ test(`every mix of list options agrees with a sorted array (seed ${seed})`, asyn
       { consistency: "stale" },
       { max_bytes: "40" },
     ]);
-    const own: Query = Object.fromEntries(chosen);
+    const { prefix = "" } = Object.fromEntries(chosen);
+    const own: Query = Object.fromEntries(
+      chosen.map(([name, value]) => [name, /^(start|end)$/.test(name) ? prefix + value : value]),
+    );
     const query = { ...(own["consistency"] === undefined && others), ...own } as Query;
     const before = new Map(keys);
     const what = JSON.stringify(query);

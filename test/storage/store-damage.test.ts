@@ -10,6 +10,7 @@ import type { RecoveredShard } from "../../cluster/multiraft/interfaces/store.ts
 import { LogIndex, NodeId, ShardId, Term } from "../../cluster/types.ts";
 import type { DataDirectoryOptions } from "../../storage/directory/directory-options.ts";
 import { DataDirectory } from "../../storage/directory/data-directory.ts";
+import { readIdentity, writeIdentity } from "../../storage/directory/identity.ts";
 import { type LiveTable, readManifest } from "../../storage/leveldb/level-manifest.ts";
 import { StoreDamage } from "../../storage/leveldb/store-damage.ts";
 import { rootsOf, tablePath } from "../../storage/leveldb/table-checker.ts";
@@ -109,6 +110,8 @@ test("a store that cannot be opened is replaced by an empty one, which creates n
 
 test("a node that nobody can restore refuses a store without its first block, and does not change it", async (context) => {
   const options = await writtenDirectory(context, ["n1", "n2"].map(NodeId));
+  // Below this level, one of two voters cannot repair the other.
+  await writeIdentity(options.path, { ...(await readIdentity(options.path)), featureLevel: 5 });
   const store = join(options.path, "store");
   // The order of the tables depends on how far LevelDB's compactions have come.
   const { tables } = await readManifest(store);

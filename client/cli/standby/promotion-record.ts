@@ -87,8 +87,9 @@ export async function storeRecord(
   const facts = { ...names, chain, applied, revision, pointMs: Date.parse(pointAt) };
   const before = await readPromotionFiles(target, cluster, options.signal).catch(() => []);
   try {
-    if ((await readLastSigns(target, cluster, options)).length === 0) {
-      throw new Error(`${source.name} has nothing of the source, and may not be mounted`);
+    const listing = await target.list(options.signal);
+    if (!listing?.folders.length) {
+      throw new Error(`${source.name} has no backups, and may not be mounted`);
     }
     await writePromotion(target, facts, options);
   } catch (error) {
