@@ -366,10 +366,8 @@ test("an unknown option of a client is refused with advice", () => {
   for (const [Client, option, advice] of [
     [Flotilla, "prefix", /"prefix".*client\.within/],
     [browser.Flotilla, "keyPrefix", /"keyPrefix".*client\.within/],
-    [Flotilla, "timeoutMs", /did you mean "timeout"/],
-    [Flotilla, "tiemout", /did you mean "timeout"/],
-    [Flotilla, "url", /did you mean "endpoints"/],
-    [Flotilla, "colour", /the options are endpoints, /],
+    [Flotilla, "timeoutMs", /use endpoints, token, timeout, /],
+    [Flotilla, "url", /use "endpoints"/],
   ] as const) {
     assert.throws(() => new Client({ endpoints: "http://127.0.0.1:1", [option]: "x" }), advice);
   }

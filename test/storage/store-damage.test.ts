@@ -10,7 +10,7 @@ import type { RecoveredShard } from "../../cluster/multiraft/interfaces/store.ts
 import { LogIndex, NodeId, ShardId, Term } from "../../cluster/types.ts";
 import type { DataDirectoryOptions } from "../../storage/directory/directory-options.ts";
 import { DataDirectory } from "../../storage/directory/data-directory.ts";
-import { readIdentity, writeIdentity } from "../../storage/directory/identity.ts";
+import { readIdentity, writeIdentity } from "../../storage/directory/identity-file.ts";
 import { type LiveTable, readManifest } from "../../storage/leveldb/level-manifest.ts";
 import { StoreDamage } from "../../storage/leveldb/store-damage.ts";
 import { rootsOf, tablePath } from "../../storage/leveldb/table-checker.ts";
