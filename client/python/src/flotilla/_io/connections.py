@@ -122,6 +122,11 @@ class Pool:
             "client in the other process, or at the top level of a module"
         )
 
+    @property
+    def is_closing(self) -> bool:
+        """Whether `close` has been called, although it may not have taken effect."""
+        return self._begun is not None
+
     @contextlib.contextmanager
     def change(self, timeout: Duration | None) -> Iterator[Change | None]:
         """Encloses a change. Yields None if the client was closed before it."""
@@ -131,7 +136,7 @@ class Pool:
             yield None if self.is_closed else change
         finally:
             self._changes.discard(change)
-            if self._begun is not None and not self.is_closed:
+            if self.is_closing and not self.is_closed:
                 self.close()
 
     def has_changes(self, except_of_thread: int | None = None) -> bool:
@@ -168,7 +173,7 @@ class Pool:
     def close(self) -> None:
         """Takes effect after the changes that have begun, because they may make other calls.
 
-        If such a change stalls and never ends, only another `close` takes effect.
+        If such a change stalls in the program's own code, only another `close` takes effect.
         """
         changes = self._changes.copy()
         if self._begun is None:

@@ -90,7 +90,9 @@ class Exchange:
             return http.ABANDONED if self._has_sent else http.CLOSED
 
     def must_stop(self) -> bool:
-        is_cut = self.pool.is_closed and not (self._change and self._change.is_going_on)
+        is_cut = self.pool.is_closed
+        if self._change is not None:
+            is_cut = self.pool.is_closing and not self._change.is_going_on
         return not self._is_cleanup and (is_cut or self._is_stopped())
 
     def _advance(self, pause: float = 0) -> None:
