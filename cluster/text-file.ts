@@ -17,21 +17,22 @@ export function encodingOf([first, second]: Uint8Array): string {
 export function fileDecoder(name: string): (bytes: Uint8Array, isLast: boolean) => string {
   let decoder: InstanceType<typeof TextDecoder> | undefined;
   return (bytes, isLast) => {
+    let text: string;
     try {
       decoder ??= new TextDecoder(encodingOf(bytes), { fatal: true });
-      return decoder.decode(bytes, { stream: !isLast });
+      text = decoder.decode(bytes, { stream: !isLast });
     } catch (error) {
       throw new NotTextError(name, (error as Error).message);
     }
+    // UTF-16 without its mark is often valid UTF-8, and so are the zeros that a crash leaves.
+    if (text.includes("\0")) {
+      throw new NotTextError(name, "The file has zero bytes");
+    }
+    return text;
   };
 }
 
 /** Returns the text of a whole file. `name` is for error messages. */
 export function decodeText(bytes: Uint8Array, name: string): string {
-  const text = fileDecoder(name)(bytes, true);
-  // UTF-16 without its mark is often valid UTF-8, and would become another password.
-  if (text.includes("\0")) {
-    throw new NotTextError(name, "The file has zero bytes");
-  }
-  return text;
+  return fileDecoder(name)(bytes, true);
 }

@@ -217,7 +217,7 @@ export class GrpcTransport implements Transport {
     const found = await this.#finder.find(address, timeoutMs, this.#stopping.signal);
     const problem = connectionProblem(found.result, this.#credentials);
     if (problem !== null) {
-      throw new TransportError(`hello to ${address}: ${problem}`);
+      throw new TransportError(`hello to ${address}: ${problem}`, { cause: found.result });
     }
     const { promise, resolve, reject } = Promise.withResolvers<HelloResponse>();
     const route = { from: request.hello.nodeId, to: "" };

@@ -96,6 +96,9 @@ describe("import names the line and the cause of", () => {
     "text after blank lines": [`\n\n${good}\nbad\n`, /line 5: not valid JSON/],
     "a line that is cut off": [`${good}{"key":"c","value":\n${good}`, /line 2: not valid JSON/],
     "a title above a table": ["Title\nkey,value\na,b", /line 1: .*"Title" is not .* a header/],
+    "a row below a line of Excel": ["sep=;\r\nkey;value\r\na", /line 3: .* has 1/],
+    "a table that ends in zeros": ["key,value\na,1\0\0", /has zero bytes/],
+    "an .env that ends in zeros": [`${"A=1\n".repeat(20_000)}B=2\0\0`, /has zero bytes/],
     "wrong base64": [
       `${good}{"key":"c","value":"hi you!","encoding":"base64"}`,
       /line 2: .*base64/,
@@ -140,6 +143,16 @@ test("import reads every way to write a time to live and an encoding", async () 
   const table = await read("key,value,TTL,Encoding\nd,aGk=,10s,base64\ne,hi,10s,");
   const found = [...items, ...table.items].map(({ value, ttlMs }) => `${value} ${ttlMs}`);
   assert.deepEqual(found, Array(5).fill("hi 10000"));
+});
+
+test("import reads the tables of Excel and Windows PowerShell", async () => {
+  for (const text of [
+    "sep=;\r\nkey;value\r\na;1\r\n",
+    '"sep=,"\r\nkey,value\r\na,1\r\n',
+    '#TYPE System.Management.Automation.PSCustomObject\r\n"key","value"\r\n"a","1"\r\n',
+  ]) {
+    assert.deepEqual((await read(text)).values, { a: "1" });
+  }
 });
 
 test("import keeps values as they are written", async () => {

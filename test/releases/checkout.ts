@@ -6,6 +6,7 @@ import { homedir } from "node:os";
 import { delimiter, join } from "node:path";
 import { pathToFileURL } from "node:url";
 import { promisify } from "node:util";
+import { setTimeout as sleep } from "node:timers/promises";
 import type * as Errors from "../../server/base/api/errors.ts";
 import type * as MetricsModule from "../../server/telemetry/metrics.ts";
 import type * as Config from "../../server/base/config/config.ts";
@@ -64,6 +65,13 @@ export class RunningNode {
     while (!pattern.test(this.log)) {
       await once(this.#child.stdout ?? this.#child, "data", { signal });
     }
+  }
+
+  /** Lets the node be silent for a time. */
+  async freeze(ms: number): Promise<void> {
+    this.#child.kill("SIGSTOP");
+    await sleep(ms);
+    this.#child.kill("SIGCONT");
   }
 
   async kill(signal: NodeJS.Signals = "SIGKILL"): Promise<void> {

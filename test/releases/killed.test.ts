@@ -120,6 +120,9 @@ test("a node beside running nodes of 0.6.0 changes no file, and serves after the
     await node.says(/level 7.*stop all nodes.*or first upgrade node by node to 0\.8\.0/);
     assert.deepEqual(await node.ended, [1, null]);
   }
+  const [patient] = trio.start(checkout, [0]);
+  await Promise.all(older.map((node) => node.freeze(6_000)));
+  await patient.says(/level 7.*stop all nodes/);
   assert.deepEqual(await readFiles(join(folder, "n1")), before);
   assert.ok(!existsSync(join(folder, "new")));
   await trio.kill();

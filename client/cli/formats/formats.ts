@@ -27,6 +27,9 @@ const formatNames = Object.keys(readers).join(", ");
 /** Number of characters from which the format is recognised. */
 const headCharacters = 64 * 1024;
 
+/** The first line that Excel or Windows PowerShell can put above a table. */
+const tablePreamble = /^("?sep=."?|#TYPE \S+)(?=[\r\n])/;
+
 /** Checks the value of `--format`. */
 export function fileFormatOf(text: string | undefined): FileFormat | undefined {
   if (text !== undefined && !Object.hasOwn(readers, text)) {
@@ -54,8 +57,9 @@ export async function* readItems(
       new FileLine(context, 1).lack("the file is empty, as after a program that has failed");
       return;
     }
-    const read = readers[format ?? (await recognise(head, context))];
-    yield* read(joined(head, rest), context, head);
+    const found = format ?? (await recognise(head, context));
+    head = found === "csv" ? head.replace(tablePreamble, "") : head;
+    yield* readers[found](joined(head, rest), context, head);
   } finally {
     await rest.return(undefined);
   }
@@ -67,13 +71,11 @@ async function recognise(head: string, context: ReadContext): Promise<FileFormat
   if (/^(\{|\[\s*[{\]]|$)/.test(text)) {
     return recogniseJson(text, where);
   }
-  if (/\.[ct]sv(\.gz)?$/i.test(context.name)) {
+  if (/\.[ct]sv(\.gz)?$/i.test(context.name) || tablePreamble.test(head)) {
     return "csv";
   }
   const first = text.split(/[\r\n]/).find((line) => !comment.test(line));
-  const isEnv = first === undefined || assignment.test(first);
-  // Excel can write the delimiter into a first line, such as `sep=;`.
-  if (isEnv && !/^sep=.$/.test(first ?? "")) {
+  if (first === undefined || assignment.test(first)) {
     return "env";
   }
   if (dialectOf(head) !== null) {

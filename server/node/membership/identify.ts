@@ -22,6 +22,8 @@ import { pause, systemTimers } from "../../base/runtime/timers.ts";
 
 const helloTimeoutMs = 1_000;
 const roundPauseMs = 50;
+/** How long a node asks a silent peer for its release. A new pod may lack its network at first. */
+const silenceMsMax = 10_000;
 
 /**
  * Returns the settings with the id of this node. Without `--node-id`, the data directory remembers
@@ -96,13 +98,24 @@ export async function checkReleasesOfPeers(
   const own = helloBeforeStart(config, identity?.instanceId ?? "new");
   const transport = new GrpcTransport({ listenAddress: "", own: () => own, credentials });
   const request = { hello: own, proposal: null, replaces: null, joins: null };
-  const answers = await Promise.all(
-    [...(await knownAddresses(config))].map((address) =>
-      transport.hello(address, request, helloTimeoutMs).catch(() => null),
-    ),
-  );
+  // A new directory has no way back to lose.
+  const endMs = performance.now() + (identity === null ? 0 : silenceMsMax);
+  async function ask(address: string): Promise<Hello | null> {
+    do {
+      try {
+        return (await transport.hello(address, request, helloTimeoutMs)).hello;
+      } catch (error) {
+        if ((error as Error).cause === "refused") {
+          return null;
+        }
+      }
+      await pause(systemTimers, roundPauseMs);
+    } while (performance.now() < endMs);
+    return null;
+  }
+  const answers = await Promise.all([...(await knownAddresses(config))].map(ask));
   await transport.stop();
-  const peers = answers.flatMap((answer) => answer?.hello ?? []);
+  const peers = answers.filter((hello) => hello !== null);
   refuseOlderPeers(peers.filter((it) => it.clusterId === (identity?.clusterId ?? it.clusterId)));
 }
 
