@@ -66,7 +66,12 @@ export function readPem(
   const pem = readText(path);
   const { X509Certificate, createPrivateKey } = process.getBuiltinModule("node:crypto");
   try {
-    void (kind === "certificate" ? new X509Certificate(pem) : createPrivateKey(pem));
+    const read = (text: string): unknown =>
+      kind === "certificate" ? new X509Certificate(text) : createPrivateKey(text);
+    read(pem);
+    // OpenSSL goes on after the line that ends a certificate.
+    const parts = kind === "certificate" ? pem.split(/(?<=END CERTIFICATE-----\r?\n)/) : [];
+    parts.filter((part) => part.includes("BEGIN CERTIFICATE")).forEach(read);
   } catch {
     throw new UsageError(
       kind === "private key" && pem.includes("ENCRYPTED")

@@ -424,7 +424,11 @@ const authorities: Cases = {
   "a bundle of files with marks": trust("node", "\ufeff<own.crt>\ufeff<root.crt>", reached),
   "a bundle that is cut off": {
     ...trust("node", `<root.crt>${cutOff}`, reached),
-    except: { python: notPem },
+    except: { python: notPem, command: notPem },
+  },
+  "a bundle with a mark after a blank line": {
+    ...trust("node", "<own.crt>\n\ufeff<root.crt>", unknownAuthority),
+    except: { command: notPem },
   },
   "text around the certificate": trust("node", "# Büro\n<root.crt>\nThe end", reached),
   "Latin-1 around the certificate": {
