@@ -88,26 +88,31 @@ async function worthwhile(log: Log, covered: Set<string>): Promise<RecordedLog |
   return best?.log ?? null;
 }
 
+/** Returns the next effect, or the error of an entry that must throw. */
+function nextOf(effects: Generator<string>): string | Error {
+  try {
+    return effects.next().value;
+  } catch (error) {
+    return error as Error;
+  }
+}
+
 /**
- * Cuts a log before the first entry that has another effect in this version, and reports it. Tests
- * also apply entries that no node sends, such as a lock command with an Idempotency-Key below level
- * 7, and entries that must throw. A difference in any other entry is a bug.
+ * Cuts a log before the first entry that throws, or has another effect in this version. Tests also
+ * apply entries that no node sends, such as a lock command with an Idempotency-Key below level 7.
+ * Any other difference that is reported here is a bug.
  */
 async function agreedPart(log: Log): Promise<Log> {
   const theirs = effectsOf(await machineFor(root, log), log);
   const ours = effectsOf(await machineFor(here, log), log);
-  let count = 0;
-  try {
-    while (count < log.entries.length && theirs.next().value === ours.next().value) {
-      count += 1;
+  const count = log.entries.findIndex((entry, at) => {
+    const [expected, actual] = [nextOf(theirs), nextOf(ours)];
+    if (typeof expected === "string" && expected !== actual) {
+      console.log(`entry ${at + 1} of a ${log.kind} log (${entry}): ${actual}, not ${expected}`);
     }
-  } catch {
-    // It is reported below.
-  }
-  if (count < log.entries.length) {
-    console.log(`entry ${count + 1} of a ${log.kind} log differs: ${log.entries[count]}`);
-  }
-  return { ...log, entries: log.entries.slice(0, count) };
+    return expected !== actual;
+  });
+  return count < 0 ? log : { ...log, entries: log.entries.slice(0, count) };
 }
 
 const temporary = mkdtempSync(join(tmpdir(), "flotilla-logs-"));
