@@ -209,7 +209,8 @@ export class Caller {
   clusterId: string | null = null;
   /** Whether the program has chosen the time limit of its calls. */
   readonly hasTimeout: boolean;
-  readonly #timeout: Duration;
+  /** Time limit of a call that has none of its own. */
+  readonly timeoutMs: number;
   readonly #cohorts: Cohorts;
   #keylessUntilMs = 0;
 
@@ -217,7 +218,7 @@ export class Caller {
     const { endpoints, token, timeout = "10s", combine = true } = options;
     this.largeBytesMax = options.largeBytesMax ?? 256 * 1024 * 1024;
     this.hasTimeout = options.timeout !== undefined;
-    this.#timeout = timeout;
+    this.timeoutMs = milliseconds(timeout);
     this.combines = combine;
     const urls = typeof endpoints === "string" ? endpoints.split(",") : endpoints;
     const ask = (url: string, path: string) => this.direct.askAnyCluster(url, path);
@@ -236,11 +237,6 @@ export class Caller {
   /** Aborted when the client is closed. */
   get closing(): AbortSignal {
     return this.cohort.closing;
-  }
-
-  /** Time limit of a call that has none of its own. */
-  get timeoutMs(): number {
-    return milliseconds(this.#timeout);
   }
 
   /** Lets the changes in progress end. Then ends all calls, and closes all connections. */
@@ -267,7 +263,7 @@ export class Caller {
    */
   limitAtClose(options: CallOptions): { signals: readonly AbortSignal[]; end: () => void } {
     const { draining } = this.cohort;
-    const timeoutMs = milliseconds(options.timeout ?? this.#timeout);
+    const timeoutMs = milliseconds(options.timeout ?? this.timeoutMs);
     const over = new AbortController();
     let timer: Timer | undefined;
     const startTimer = (): void => {
@@ -330,7 +326,7 @@ export class Caller {
   }
 
   async #tryNodes(request: ApiRequest, options: WriteOptions, call: CallState): Promise<ApiAnswer> {
-    const { deadlineMs, lastStartMs } = timesOf(request, options.timeout ?? this.#timeout);
+    const { deadlineMs, lastStartMs } = timesOf(request, options.timeout ?? this.timeoutMs);
     const isWrite = request.kind === "write";
     const { cohort } = this;
     const closing = request.priority === "clean-up" ? new AbortController().signal : cohort.closing;
