@@ -26,6 +26,16 @@ async function unpacked(context: TestContext, release: string) {
   return { recorded, folder };
 }
 
+/** Returns an earlier release. Skips the test if this copy lacks its commit. */
+async function checkoutOf(context: TestContext, commit: string): Promise<Checkout | null> {
+  const folder = await temporaryDirectory(context);
+  if ((await unpackRelease({ commit }, folder)) === null) {
+    context.skip(`this copy lacks the commit ${commit}`);
+    return null;
+  }
+  return new Checkout(folder);
+}
+
 /** Checks that each node has the same keys, and that the last one gives the recorded answers. */
 async function checkWhole(urls: readonly string[], { probes, administrator }: RecordedCluster) {
   for (const key of doubtfulKeys) {
@@ -105,13 +115,13 @@ async function checkNotServing({ url, log }: RunningNode, { administrator }: Rec
 }
 
 test("a node beside running nodes of 0.6.0 changes no file, and serves after they have stopped", async (context) => {
-  const release = await temporaryDirectory(context);
-  if ((await unpackRelease({ commit: "b9f8ac64" }, release)) === null) {
-    return context.skip("this copy lacks the commit of 0.6.0");
+  const release = await checkoutOf(context, "b9f8ac64");
+  if (release === null) {
+    return;
   }
   const { recorded, folder } = await unpacked(context, "0.6.0");
   await using trio = await Trio.onRecordedPorts(folder);
-  const older = trio.start(new Checkout(release), [1, 2]);
+  const older = trio.start(release, [1, 2]);
   await Promise.all(older.map((node) => node.ready()));
   const before = await readFiles(join(folder, "n1"));
   const peer = `--join=127.0.0.1:${Number(new URL(older[0].url).port) + 1}`;
@@ -128,4 +138,53 @@ test("a node beside running nodes of 0.6.0 changes no file, and serves after the
   await trio.kill();
   await checkWhole(await trio.serve(checkout), recorded);
   assert.match(trio.nodes[0].log, /the feature level has risen from 7 to 8/);
+});
+
+test("a node stops when older nodes return, because a recovery would take them for lost", async (context) => {
+  const older = await checkoutOf(context, "b9f8ac64");
+  if (older === null) {
+    return;
+  }
+  const { folder } = await unpacked(context, "0.6.0");
+  await using trio = await Trio.onRecordedPorts(folder);
+  const [node] = trio.start(checkout, [0]);
+  await node.says(/raising the feature level/);
+  trio.start(older, [1, 2]);
+  await node.says(/level 7.*stop all nodes/);
+  assert.deepEqual(await node.ended, [1, null]);
+});
+
+test("a founder of 0.1.0 that has no address of its peers changes no file beside them", async (context) => {
+  const older = await checkoutOf(context, "5aaf3e4c");
+  if (older === null) {
+    return;
+  }
+  const folder = await temporaryDirectory(context);
+  const port = await freePorts(6);
+  const [first, second] = [join(folder, "n1"), join(folder, "n2")];
+  await using founder = older.start(first, port);
+  await founder.ready();
+  await using joined = older.start(second, port + 3, [`--join=127.0.0.1:${port + 1}`]);
+  await joined.ready();
+  await founder.kill("SIGTERM");
+  const before = await readFiles(first);
+  await using node = checkout.start(first, port);
+  await node.says(/level 2.*stop all nodes/);
+  assert.deepEqual(await readFiles(first), before);
+});
+
+test("a node does not join through a node of 0.8.0 whose peers are older", async (context) => {
+  const older = await checkoutOf(context, "b9f8ac64");
+  const previous = await checkoutOf(context, "074baaaf");
+  if (older === null || previous === null) {
+    return;
+  }
+  const { folder } = await unpacked(context, "0.6.0");
+  await using trio = await Trio.onRecordedPorts(folder);
+  const nodes = [...trio.start(previous, [0]), ...trio.start(older, [1, 2])];
+  await Promise.all(nodes.map((node) => node.ready()));
+  const peer = `--join=127.0.0.1:${Number(new URL(nodes[0].url).port) + 1}`;
+  await using newcomer = checkout.start(join(folder, "new"), await freePorts(3), [peer]);
+  await newcomer.says(/level 7.*stop all nodes/);
+  assert.ok(!existsSync(join(folder, "new")));
 });

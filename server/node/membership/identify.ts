@@ -3,6 +3,7 @@ import type { LiveCertificate } from "../../../cluster/transport/certificate.ts"
 import { ClusterSecret } from "../../../cluster/transport/cluster-secret.ts";
 import { type PeerCredentials, peerCredentials } from "../../../cluster/transport/credentials.ts";
 import { GrpcTransport } from "../../../cluster/transport/grpc-transport.ts";
+import { formatAddress } from "../../../cluster/transport/probe.ts";
 import type { Hello } from "../../../cluster/multiraft/interfaces/transport.ts";
 import { readIdentity } from "../../../storage/directory/identity-file.ts";
 import { loadPeers } from "../../../storage/directory/peers-file.ts";
@@ -11,11 +12,12 @@ import {
   nameDirectory,
   nodeIdOf,
 } from "../../../storage/directory/unnamed-directory.ts";
-import { advertised } from "../../base/config/addresses.ts";
+import { advertised, listenHost } from "../../base/config/addresses.ts";
 import { certifiedId } from "../../base/config/certificates.ts";
 import { type Config, withNodeId } from "../../base/config/config.ts";
 import { blame } from "../../base/config/paths.ts";
 import { refuseOlderPeers } from "./level-check.ts";
+import { askPeers, hearPeers } from "./running-peers.ts";
 import { askForNodeId } from "./naming.ts";
 import type { Log } from "../../base/runtime/log.ts";
 import { pause, systemTimers } from "../../base/runtime/timers.ts";
@@ -95,28 +97,17 @@ export async function checkReleasesOfPeers(
   if (identity !== null && identity.featureLevel >= lowestServedLevel) {
     return;
   }
+  const clusterId = identity?.clusterId ?? null;
   const own = helloBeforeStart(config, identity?.instanceId ?? "new");
-  const transport = new GrpcTransport({ listenAddress: "", own: () => own, credentials });
-  const request = { hello: own, proposal: null, replaces: null, joins: null };
+  const addresses = await knownAddresses(config);
   // A new directory has no way back to lose.
-  const endMs = performance.now() + (identity === null ? 0 : silenceMsMax);
-  async function ask(address: string): Promise<Hello | null> {
-    do {
-      try {
-        return (await transport.hello(address, request, helloTimeoutMs)).hello;
-      } catch (error) {
-        if ((error as Error).cause === "refused") {
-          return null;
-        }
-      }
-      await pause(systemTimers, roundPauseMs);
-    } while (performance.now() < endMs);
-    return null;
-  }
-  const answers = await Promise.all([...(await knownAddresses(config))].map(ask));
-  await transport.stop();
-  const peers = answers.filter((hello) => hello !== null);
-  refuseOlderPeers(peers.filter((it) => it.clusterId === (identity?.clusterId ?? it.clusterId)));
+  const patienceMs = identity === null ? 0 : silenceMsMax;
+  const listenAddress = formatAddress(listenHost(config.peerHost), config.peerPort);
+  const peers =
+    clusterId !== null && addresses.size === 0
+      ? await hearPeers({ ...own, clusterId }, listenAddress, credentials)
+      : await askPeers(own, addresses, credentials, patienceMs);
+  refuseOlderPeers(peers.filter((it) => it.clusterId === (clusterId ?? it.clusterId)));
 }
 
 /** Returns the peer addresses of the other nodes, as far as they are known without the store. */

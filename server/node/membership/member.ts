@@ -1,3 +1,4 @@
+import { lowestServedLevel } from "../../../cluster/feature-level.ts";
 import type {
   Hello,
   HelloRequest,
@@ -256,6 +257,11 @@ export class Member {
   /** Returns why a peer must be refused, or null. */
   objectionTo(peer: Hello): string | null {
     const map = this.#core.meta.map ?? this.#firstMap();
+    const tooOld = olderPeerObjection(peer);
+    if (tooOld !== null && map !== null && map.featureLevel < lowestServedLevel) {
+      // The older nodes may have a majority. A recovery here would take them for lost.
+      this.#node.events.onFatal(new MembershipRefusal(tooOld));
+    }
     const objection = objectionTo(peer, map) ?? this.oldCopy.objectionTo(peer);
     if (objection === null && map?.nodes.some(({ id }) => id === peer.nodeId) === true) {
       this.#advertised.set(peer.nodeId, peer.peerAddress);
