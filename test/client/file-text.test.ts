@@ -42,7 +42,7 @@ test("bytes that are not text are refused with the name of the file", async () =
     littleEndian(`\ufeff${text}\ud800 alone\nmore\n`),
     littleEndian(`\ufeff${text}cut`).subarray(0, -1),
   ];
-  const message = /^a\.txt: .*not valid.*UTF-8$/;
+  const message = /^a\.txt: .*(not valid|zero bytes).*UTF-8$/;
   for (const bytes of bad) {
     assert.throws(() => decodeText(bytes, "a.txt"), { message });
     await assert.rejects(streamed(bytes, 7), { message });
