@@ -19,6 +19,7 @@ import { type ChainPosition, nextStep } from "../../storage/backup/continuous/ne
 import { BackupError } from "../../storage/backup/targets/backup-error.ts";
 import { openTarget } from "../../storage/backup/targets/open-target.ts";
 import { type ClockSpan, spansAfter } from "../../storage/backup/files/lineage.ts";
+import { decodeManifest, encodeManifest } from "../../storage/backup/files/manifest.ts";
 import { takeInventory } from "../../storage/backup/archive/inventory.ts";
 import { intervalMs, type ModelCluster } from "../sim/archive/model-cluster.ts";
 import { Site } from "../sim/archive/site.ts";
@@ -47,6 +48,23 @@ async function begin(prepare = (_cluster: ModelCluster, _site: Site): unknown =>
   const dataOf = (pattern: RegExp) =>
     site.target.paths().findLast((path) => pattern.test(path) && /data-/.test(path)) ?? "";
   return { site, cluster, store, content, dataOf, firstMs: await store(cluster, "a") };
+}
+
+/** Makes the target look as if a cluster of level 4 had written it, which knew no lineages. */
+async function asOfLevel4({ target }: Site): Promise<void> {
+  for (const path of target.paths()) {
+    if (path.includes("alive")) {
+      target.lose(path);
+    } else if (path.endsWith("/manifest.json")) {
+      const folder = path
+        .split("/")
+        .slice(0, -1)
+        .reduce((above, name) => above.below(name), target);
+      const content = Buffer.concat(await Array.fromAsync(folder.read("manifest.json")));
+      const { lineage: _lineage, ...manifest } = decodeManifest(path, content);
+      await folder.replace("manifest.json", encodeManifest(manifest, null));
+    }
+  }
 }
 
 describe("A wrong clock", () => {
@@ -87,24 +105,28 @@ describe("A wrong clock", () => {
   });
 
   test("in segments of level 4 is refused", async () => {
-    const { site, cluster, store } = await begin((it) => (it.disk.level = 4));
+    const { site, cluster, store } = await begin();
     cluster.skew(hourMs);
     await store(cluster, "b");
     cluster.skew(0);
     const atMs = await store(cluster, "c");
     await store(cluster, "d");
     await store(cluster, "e");
+    await asOfLevel4(site);
     await assert.rejects(site.restore(atMs, cluster), /more than once/);
   });
 
   for (const level of [4, 5]) {
     test(`that gave a base a future date hides no later key at level ${level}`, async () => {
-      const { site, cluster, store, content } = await begin((it) => (it.disk.level = level));
+      const { site, cluster, store, content } = await begin();
       cluster.skew(48 * hourMs);
       await site.run(2000);
       await cluster.backUp("future");
       cluster.skew(0);
       await store(cluster, "b");
+      if (level === 4) {
+        await asOfLevel4(site);
+      }
       assert.equal(await content("latest"), "a=1 b=1");
     });
   }
@@ -148,13 +170,9 @@ describe("A wrong clock", () => {
 });
 
 describe("A copy of the directories", () => {
-  for (const [level, writes] of [
-    [4, 1],
-    [5, 1],
-    [5, 50],
-  ] as const) {
-    test(`that makes ${writes} writes at level ${level} stores them, and says so`, async () => {
-      const { site, cluster, store, content } = await begin((it) => (it.disk.level = level));
+  for (const writes of [1, 50]) {
+    test(`that makes ${writes} writes stores them, and says so`, async () => {
+      const { site, cluster, store, content } = await begin();
       const copy = cluster.copy();
       await store(cluster, "old");
       const oldMs = await store(cluster, "old", "2");
@@ -353,11 +371,13 @@ describe("With damage in the target,", () => {
 });
 
 test("a chain of level 4 goes on after the upgrade, without a gap", async () => {
-  const { site, cluster, store, content, firstMs } = await begin((it) => (it.disk.level = 4));
-  assert.ok(!site.target.paths().some((path) => path.includes("alive")));
-  assert.equal(cluster.disk.ledger.segments, undefined);
+  const { site, cluster, store, content, firstMs } = await begin();
+  await store(cluster, "a");
+  cluster.stop();
+  await asOfLevel4(site);
+  cluster.disk.ledger = { ...cluster.disk.ledger, segments: undefined };
+  cluster.start();
   await site.run(5 * intervalMs);
-  cluster.disk.level = 5;
   const atMs = await store(cluster, "b");
   assert.deepEqual([await content(firstMs), await content(atMs)], ["a=1", "a=1 b=1"]);
   const { backups, continuous } = await takeInventory(site.target);

@@ -26,6 +26,7 @@ async function startBehindNat(context: TestContext, resets = false, crowdStatus 
     } else if (request.url?.startsWith("/v1/cluster") === true) {
       response.writeHead(404).end();
     } else if (request.url !== "/v1/kv/crowd") {
+      response.setHeader("flotilla-revision", "1");
       request.resume().on("end", () => response.end('{"revision":"1","token":"1"}'));
     } else if (held.push(response) === idleCount) {
       held.forEach((each) => each.writeHead(crowdStatus).end('{"revision":"1"}'));

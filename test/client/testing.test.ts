@@ -60,7 +60,7 @@ describe("A temporary node", { concurrency: 2 }, () => {
       const cluster = await (await fetch(node.url + "/v1/cluster")).json();
       await node.client.transaction((txn) => [..."abcdefgh"].forEach((key) => txn.put(key, key)));
       await node.client.put("large", new Uint8Array(2 << 20));
-      const leaders = cluster.shards.filter(({ id }) => id > 0).map(({ leader }) => leader);
+      const leaders = cluster.shards.filter(({ shard }) => shard > 0).map(({ leader }) => leader);
       console.log(new URL(node.url).hostname, cluster.feature_level, leaders.join());
       await node.stop();`;
     const { folder, output } = await runProgram(context, program, {

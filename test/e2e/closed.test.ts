@@ -242,7 +242,11 @@ test("a closed cluster", { timeout: limits.jobMs }, async (context) => {
   });
 
   await context.test("is exported whole", async () => {
-    const { code, stdout, stderr } = await flotillaWith(directory)("export", `--endpoints=${url}`);
+    const { code, stdout, stderr } = await flotillaWith(directory)(
+      "export",
+      "--native-only",
+      `--endpoints=${url}`,
+    );
     assert.equal(code, 0, stderr);
     assert.match(stdout, /"value":"old".*"export_count":2/s);
     assert.match(stderr, /This cluster is closed/);

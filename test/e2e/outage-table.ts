@@ -266,11 +266,11 @@ const deleting = (kind: "tokens" | "logins"): Case =>
 
 const access: Record<string, readonly Case[]> = {
   getAccess: [nothing("GET /v1/access")],
-  listRoles: [nothing("GET /v1/roles")],
+  listRoles: [meta("GET /v1/roles"), nothing("GET /v1/roles?consistency=stale")],
   getRole: [onNamed("roles", "GET"), meta("GET /v1/roles/nobody", 404)],
   putRole: [onNamed("roles", "PUT", "", { grants: [] })],
   deleteRole: [onNamed("roles", "DELETE")],
-  listUsers: [nothing("GET /v1/users")],
+  listUsers: [meta("GET /v1/users"), nothing("GET /v1/users?consistency=stale")],
   getUser: [onNamed("users", "GET"), meta("GET /v1/users/nobody", 404)],
   putUser: [onNamed("users", "PUT", "", { roles: [] })],
   deleteUser: [onNamed("users", "DELETE")],
@@ -302,7 +302,7 @@ const views: Record<string, readonly Case[]> = {
   listBackups: [nothing("GET /v1/backups/stored")],
   planRecovery: [nothing("GET /v1/recovery/plan")],
   applyRecovery: [nothing("POST /v1/recovery/plans/0123456789ab/apply", 409)],
-  listNamespaces: [nothing("GET /v1/namespaces")],
+  listNamespaces: [meta("GET /v1/namespaces"), nothing("GET /v1/namespaces?consistency=stale")],
   getNamespace: [nothing("GET /v1/namespaces/default"), meta("GET /v1/namespaces/none", 404)],
   listNamespaceKeys: [needing("namespace")("GET /v1/namespaces/default/keys")],
   watchCluster: [nothing("GET /v1/events")],
@@ -336,7 +336,7 @@ const changes: Record<string, readonly Case[]> = {
   finishRestore: [change(() => ["POST /v1/restores/finish?run=a", outlineOf("b")])],
   followRestore: [
     change(() => [
-      "POST /v1/restores/standby?run=a&target=t&chain=c&applied=0&applying=0",
+      "POST /v1/restores/standby?run=a&previous_run=a&target=t&chain=c&applied=0&applying=0",
       outlineOf("b"),
     ]),
   ],

@@ -89,7 +89,7 @@ test("a directory records its format and its feature level", async (context) => 
   assert.equal(again.identity.featureLevel, newestFeatureLevel);
   await again.remember({ featureLevel: newestFeatureLevel + 1 });
   await again.close();
-  await refuses(options, "other_format", /has feature level 9, this release reads levels up to 8/);
+  await refuses(options, "other_format", /has feature level 10, this release reads levels up to 9/);
 });
 
 test("two new directories have different instances", async (context) => {

@@ -165,16 +165,16 @@ describe("a burst of calls", () => {
     assert.ok(all.slice(before).every(({ url }) => url.startsWith("http://n2/")));
   });
 
-  for (const code of ["timeout", "closed"]) {
-    test(`that ends with ${code} is unknown only where it was sent`, async (context) => {
+  for (const when of ["before", "during"]) {
+    test(`that times out ${when} a close is unknown only where it was sent`, async (context) => {
       const { client, puts, pass, sent } = start(context, { timeout: "1s" });
       const outcomes = puts(2000);
-      await pass(code === "timeout" ? 1000 : 0);
-      await client.close();
+      await pass(when === "before" ? 1000 : 0);
+      await Promise.all([client.close(), pass(1000)]);
       const paths = sent();
       assert.equal(paths.size, 1280);
       (await outcomes).forEach((outcome, at) => {
-        assert.equal(outcome, `${code}, applied: ${paths.has(`/v1/kv/k${at}`) ? "unknown" : "no"}`);
+        assert.equal(outcome, `timeout, applied: ${paths.has(`/v1/kv/k${at}`) ? "unknown" : "no"}`);
       });
     });
   }
@@ -221,7 +221,7 @@ describe("a burst of calls", () => {
     await pass(1100);
     const names = [...open].map(({ paths }) => paths[0]?.split("/").at(-1) ?? "");
     const urgent = names.filter((name) => !/^k\d/.test(name)).sort();
-    assert.deepEqual(urgent, ["awaited", "group", "held", "here", "jobs", "tried"]);
+    assert.deepEqual(urgent, ["awaited", "group", "held", "here", "queues", "tried"]);
     assert.equal(names.length - urgent.length, 128);
     const closed = client.close();
     await serve();

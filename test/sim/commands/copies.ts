@@ -7,6 +7,7 @@ import { join } from "node:path";
 import { setTimeout } from "node:timers/promises";
 import type { BackupRecord } from "../../../storage/backup/records/records.ts";
 import { latin1Of } from "../../../storage/disk/key-ranges.ts";
+import { MemoryService } from "../../server/memory-service.ts";
 import { startServer } from "../../server/support.ts";
 import { flotillaWith } from "../../support/command.ts";
 import { readBackup } from "../engine/closing.ts";
@@ -90,8 +91,9 @@ export async function exportAndImport(from: Scene, to: Scene): Promise<void> {
 
 async function runOn(scene: Scene, folder: string, ...words: string[]): Promise<string> {
   const node = scene.cluster.node("n1");
-  const { keyspace, queues, access, budget } = node;
-  const parts = { keyspace, queues, access, budget };
+  const { keyspace, queues, access, budget, backups } = node;
+  const service = Object.assign(await MemoryService.create(), { backups });
+  const parts = { keyspace, queues, access, budget, service };
   const { app } = await startServer({ valueBytesMax }, parts);
   const { fastify } = app;
   let open = 0;

@@ -321,25 +321,23 @@ const restoreKey: Generator = (scene) => {
 };
 
 /** Returns a generator of a command that only nodes send, to a random shard. */
-function ofNode(feature: string, draw: (scene: Scene) => Command): Generator {
+function ofNode(draw: (scene: Scene) => Command): Generator {
   return async (scene) => {
     const command = draw(scene);
     const key = scene.draws.name();
-    if (scene.draws.has(feature)) {
-      await scene.ask(
-        () => describe(command),
-        ({ router }, call) => router.executeShard(router.shardOf(key), command, call.context()),
-      );
-    }
+    await scene.ask(
+      () => describe(command),
+      ({ router }, call) => router.executeShard(router.shardOf(key), command, call.context()),
+    );
   };
 }
 
 /** Ends all locks of a shard, as a recovery does. */
-const endLocks = ofNode("recovery", () => ({ type: "revive" }));
+const endLocks = ofNode(() => ({ type: "revive" }));
 const revive: Generator = (scene) => (scene.revives ? endLocks(scene) : Promise.resolve());
 
 /** Aborts the old attempts of a shard, as another shard does that has waited too long. */
-const inquire = ofNode("transactions_over_shards", ({ draws }) => {
+const inquire = ofNode(({ draws }) => {
   const attempt = { id: "gone", stamp: draws.revision(), home: 1 };
   return { type: "txn_inquire", attempt };
 });
@@ -383,13 +381,13 @@ const reshape: Generator = async (scene) => {
 };
 
 /** The steps of a move or of a restore that has ended long ago, which must change nothing. */
-const lateCancel = ofNode("arc_moves", () => ({ type: "arcs_cancel", id: 0 }));
-const latePace = ofNode("arc_moves", () => ({ type: "arcs_pace", id: 0, bytes: 0 }));
-const lateAlign = ofNode("arc_moves", () => {
+const lateCancel = ofNode(() => ({ type: "arcs_cancel", id: 0 }));
+const latePace = ofNode(() => ({ type: "arcs_pace", id: 0, bytes: 0 }));
+const lateAlign = ofNode(() => {
   return { type: "arcs_align", seen: hourMs, lastMove: 0, owned: [], routing: [] };
 });
-const lateRestore = (type: string, feature: string) =>
-  ofNode(feature, ({ draws }) => {
+const lateRestore = (type: string) =>
+  ofNode(({ draws }) => {
     const named = { keys: [draws.name()], groups: [draws.name()], stamp: "s", locks: [] };
     return { type, attempt: 0, stage: "closed", revision: 0, ...named };
   });
@@ -441,10 +439,10 @@ export const generators: readonly (readonly [Generator, weight: number, rows: st
   [latePace, 1, "arcs_pace"],
   [lateAlign, 1, "arcs_align"],
   [restoreKey, 8, "restore_load restore_upload"],
-  [lateRestore("restore_stage", "restore"), 1, "restore_stage"],
-  [lateRestore("restore_discard", "restore"), 1, "restore_discard"],
-  [lateRestore("restore_drop", "standby"), 1, "restore_drop"],
-  [lateRestore("restore_locks", "moved_locks"), 1, "restore_locks"],
+  [lateRestore("restore_stage"), 1, "restore_stage"],
+  [lateRestore("restore_discard"), 1, "restore_discard"],
+  [lateRestore("restore_drop"), 1, "restore_drop"],
+  [lateRestore("restore_locks"), 1, "restore_locks"],
   [revive, 3, "revive"],
   [closeShard, 1, "write_gate"],
 ];
