@@ -136,7 +136,7 @@ async function undo(sides: SwitchoverOptions, callers: Callers): Promise<FinalRe
         `the addresses are swapped: a switchover has closed the cluster ${standby.id} in favour of ${source.id}, and it stays closed`,
       );
     }
-  } else if (state === "open") {
+  } else if (state === "open" && (await readState(callers.source)).state === "open") {
     throw new Error(`the cluster ${standby.id} is no standby: both clusters take writes`);
   }
   return opened(callers.source);
