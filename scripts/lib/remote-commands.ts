@@ -13,7 +13,8 @@ export async function serveCommands(
   await rm(path, { force: true });
   const server = createServer({ allowHalfOpen: true }, (socket) => {
     socket.on("error", () => socket.destroy());
-    text(socket)
+    // The plain iterator would close the socket before the answer.
+    text(socket.iterator({ destroyOnReturn: false }))
       .then(run)
       .then(
         (answer) => socket.end(answer),
