@@ -19,7 +19,9 @@ const stream = await buffer(sampleStream(40, 100_000));
 
 /** Starts a server that answers like a node. Returns a shell in which `flotilla` uses it. */
 async function shellWith(context: TestContext, answer: (response: ServerResponse) => void) {
-  const server = createServer((_request, response) => answer(response));
+  const server = createServer((_request, response) =>
+    answer(response.setHeader("content-type", "application/vnd.flotilla.backup")),
+  );
   const FLOTILLA_ENDPOINTS = await listen(context, server);
   const cwd = await temporaryDirectory(context);
   const env = { FLOTILLA_ENDPOINTS, ...contextsIn(cwd) };
@@ -108,7 +110,9 @@ test("Ctrl-C leaves nothing, and SIGKILL leaves no backup", async (context) => {
 
 test("a full target, a lost node and a node that gives up leave nothing", async (context) => {
   let answer = (response: ServerResponse): unknown => response.end(stream);
-  const { cwd, flotilla } = await shellWith(context, (response) => answer(response));
+  const { cwd, flotilla } = await shellWith(context, (response) =>
+    answer(response.setHeader("content-type", "application/vnd.flotilla.backup")),
+  );
   const check = async (before: string, end: number, message: RegExp) => {
     const failed = await flotilla("backup b", before);
     assert.equal(failed.end, end, failed.stderr);

@@ -404,7 +404,10 @@ test("an export that fails keeps its keys, and has no mark at its end", async (c
 });
 
 test("an export of one moment exits with 5 in each way in which it can lose a node", async (context) => {
-  const givesUp = (_request, response) => response.end(encodeFailure("n2 does not answer"));
+  const givesUp = (_request, response) =>
+    response
+      .setHeader("content-type", "application/vnd.flotilla.backup")
+      .end(encodeFailure("n2 does not answer"));
   for (const step of [breaksOff, givesUp, refuses(503, "backup_failed")]) {
     const { url } = await startScriptedNode(context, step);
     const { code, stderr } = await run(url, ["export", "k", "--snapshot"]);

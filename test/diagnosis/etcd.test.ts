@@ -12,6 +12,7 @@ import { startShell } from "../client/input/shell.ts";
 import { freePorts, startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
+import { blocksOf } from "../support/pages.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import { certificate } from "./certificates.ts";
 
@@ -160,12 +161,13 @@ test("With a real etcd,", { skip }, async (context) => {
     }
   });
 
-  await context.test("the advice for a snapshot leads to its keys", async () => {
-    const save = `etcdctl --endpoints ${plain} snapshot save 'my snapshot.db'`;
-    const { stderr } = await run(`${save} && flotilla import 'my snapshot.db'`);
-    const [restore, start, load] = (stderr.match(/^ {2}\S.*/gm) ?? []).map((line) =>
-      line.replaceAll("23790", `${port + 3}`).replace("23800", `${port + 4}`),
-    );
+  await context.test("the manual's steps for a snapshot lead to its keys", async () => {
+    await run(`etcdctl --endpoints ${plain} snapshot save snapshot.db`);
+    const steps = blocksOf("docs/etcd.md", "sh").find((block) => block.includes("snapshot.db"));
+    const [restore, start, load] = steps
+      .replaceAll("\\\n", "")
+      .split("\n")
+      .map((line) => line.replaceAll("23790", `${port + 3}`).replace("23800", `${port + 4}`));
     const ready = `for i in $(seq 99); do etcdctl --endpoints 127.0.0.1:${port + 3} get a && break; done`;
     const script = [
       'command -v etcdutl || etcdutl() { etcdctl "$@"; }',

@@ -51,19 +51,10 @@ test("The client", async (context) => {
     assert.equal((await client.get(key))?.text(), "kept");
   });
 
-  await context.test("accepts one object of options for several methods", async () => {
-    const shared = { timeout: "20s", ttl: "1h", prefix: "{s}" } as const;
-    await using lock = await client.lock("{s}lock", shared);
-    const fenced = { ...shared, fence: lock, idempotencyKey: null as never };
-    await client.put("{s}a", "1", fenced);
-    assert.equal((await client.get("{s}a", fenced))?.text(), "1");
-    assert.equal((await client.holder("{s}lock", shared))?.token, lock.token);
-    await using mirror = await client.mirror(shared);
-    assert.equal(mirror.get("{s}a")?.text(), "1");
-    const settings = { endpoints: url, port: 3000, timezone: "UTC" };
-    await using other = new Flotilla(settings);
+  await context.test("accepts null and undefined for an option that is not set", async () => {
+    await client.put("{s}a", "1", { idempotencyKey: null as never });
     const compare = [{ key: "{s}a", value: undefined, exists: true }];
-    assert.equal((await other.txn({ compare, success: [] })).succeeded, true);
+    assert.equal((await client.txn({ compare, success: [] })).succeeded, true);
   });
 
   await context.test("refuses values that JSON would change", async () => {

@@ -125,7 +125,7 @@ test("A saved context gives its secrets only to its own cluster", async (context
   const seen: (string | undefined)[] = [];
   const record: Step = (request, response) => {
     seen.push(request.url?.startsWith("/v1/kv") ? request.headers.authorization : "-");
-    response.end("value");
+    response.setHeader("flotilla-revision", "1").end("value");
   };
   const tokens = () => seen.splice(0).filter((each) => each !== "-");
   const certificates = await newCertificates(context, ["n1"]);

@@ -69,7 +69,7 @@ test("The client", async (context) => {
       await first;
       await assert.rejects(silent.put(kind, stream), /read already/);
       await assert.rejects(
-        silent.enqueue(kind, () => stream),
+        silent.enqueue(`${kind}/`, () => stream),
         /read already/,
       );
       assert.equal(await read(kind), "abc");
@@ -114,7 +114,7 @@ test("The client", async (context) => {
     }
     await client.put("file", stream({ start: 0 }));
     assert.equal(await read("file"), content);
-    await client.put("file", stream({ start: Buffer.byteLength(content) }));
+    await client.put("file", stream({ start: Buffer.byteLength(content) }), { allowEmpty: true });
     assert.equal(await read("file"), "");
   });
 
@@ -172,7 +172,7 @@ test("The client", async (context) => {
       [begun, "c"],
       [() => generate(), ""],
     ] as const) {
-      await client.put("stream", value);
+      await client.put("stream", value, { allowEmpty: stored === "" });
       assert.equal(await read("stream"), stored);
     }
   });

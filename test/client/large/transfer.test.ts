@@ -27,7 +27,7 @@ test("large values on their way out of a cluster and into another", async (conte
   });
 
   await context.test("import names a part that lacks the line of its key", async () => {
-    await run("flotilla export > all");
+    await run("flotilla export --native-only > all");
     assert.match(await run("sed 1d all | flotilla import", 2), /line 1: this part .* "large"/);
   });
 
