@@ -51,8 +51,8 @@ test("With unusual input,", async (context) => {
   await context.test("import reads gzip, and stores nothing of a truncated file", async () => {
     await expect("flotilla import all.gz --prefix file/", 0, /^1 key stored/);
     await expect("cat all.gz | flotilla import --prefix pipe/", 0, /^1 key stored/);
-    await expect("head -c -4 all.gz > cut; flotilla import cut", 2, /truncated.*\nNothing was/);
-    await expect("flotilla txn all.gz", 2, /all.gz is compressed with gzip/);
+    await expect("head -c -4 all.gz > cut; flotilla import cut", 2, /cut: .*end of file.*\nNothing was/);
+    await expect("flotilla txn all.gz", 2, /all.gz: .*Save it as text/);
   });
 
   await context.test("import sends smaller requests after a 413, and stays with them", async () => {
