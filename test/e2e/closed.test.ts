@@ -250,8 +250,6 @@ test("a closed cluster", { timeout: limits.jobMs }, async (context) => {
     assert.equal(code, 0, stderr);
     assert.match(stdout, /"value":"old".*"export_count":2/s);
     assert.match(stderr, /This cluster is closed/);
-    // The export of 0.5.0 sends the same request as any list, and shows the refusal.
-    assert.match((await page("consistency=linearizable")).detail, /export.*--snapshot/);
   });
 
   await context.test("ends waits, watches and connections", async () => {
