@@ -51,7 +51,11 @@ test("With unusual input,", async (context) => {
   await context.test("import reads gzip, and stores nothing of a truncated file", async () => {
     await expect("flotilla import all.gz --prefix file/", 0, /^1 key stored/);
     await expect("cat all.gz | flotilla import --prefix pipe/", 0, /^1 key stored/);
-    await expect("head -c -4 all.gz > cut; flotilla import cut", 2, /cut: .*end of file.*\nNothing was/);
+    await expect(
+      "head -c -4 all.gz > cut; flotilla import cut",
+      2,
+      /cut: .*end of file.*\nNothing was/,
+    );
     await expect("flotilla txn all.gz", 2, /all.gz: .*Save it as text/);
   });
 

@@ -20,8 +20,8 @@ export const commandCases: Readonly<Record<string, Partial<Record<CommandNeed, s
   txn: { all: ["txn.json"] },
   watch: { lasts: [""] },
   export: {
-    all: ["--native-only"],
-    majorities: ["--native-only --snapshot"],
+    majorities: ["--native-only", "--native-only --snapshot"],
+    all: ["--native-only --live"],
     nothing: ["--native-only --stale"],
   },
   import: { all: ["keys.json --format json"] },
