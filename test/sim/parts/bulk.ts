@@ -162,9 +162,9 @@ export class Bulk implements Part {
         await keyspace.execute({ type: "group_keep", group, ttlMs }, call);
         await keyspace.execute(make.put(`${prefix}member`, "v", { ttlMs: { group } }), call);
       },
-      job: async (keyspace, call, queues) => {
-        await keyspace.execute(make.put(`${prefix}job`, "v"), call);
-        const take = { prefix: bytes(`${prefix}job`), owner: "worker", waitMs: 0, ttlMs };
+      "job/1": async (keyspace, call, queues) => {
+        await keyspace.execute(make.put(`${prefix}job/1`, "v"), call);
+        const take = { prefix: bytes(`${prefix}job/`), owner: "worker", waitMs: 0, ttlMs };
         await queues.take(take, call);
       },
     };
