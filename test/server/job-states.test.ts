@@ -268,6 +268,21 @@ describe("Retries, delays and dead letters over HTTP", () => {
     );
   });
 
+  test("a last failure counts in its answer, although a write replaces the job at once", async (context) => {
+    await send("PUT /v1/kv/{q}/1", "old");
+    const taken = await take("attempts=1&failed=%7Bq%7Dfailed/");
+    const execute = server.keyspace.execute.bind(server.keyspace);
+    const thenWrite = async (...given: Parameters<typeof execute>) => {
+      const served = await execute(...given);
+      await send("PUT /v1/kv/{q}/1", "new");
+      return served;
+    };
+    context.mock.method(server.keyspace, "execute", thenWrite, { times: 1 });
+    const { attempts, state } = await fail(taken);
+    assert.deepEqual([attempts, state], [1, "waiting"]);
+    assert.equal(((await take())["record"] as Answer)["value"], "new");
+  });
+
   test("options that could lose a job, or take other keys, are refused", async () => {
     for (const line of [
       "POST /v1/queues/q/?attempts=2",

@@ -1,6 +1,6 @@
 import type { Revision } from "../../../cluster/types.ts";
 import { groupTtlMs, type IdempotencyKey } from "../../../storage/commands/commands.ts";
-import { newJob, type QueueJobState } from "../../../storage/commands/job-state.ts";
+import type { QueueJobState } from "../../../storage/commands/job-state.ts";
 import type { FailCommand, FailurePlan } from "../../../storage/commands/lock-commands.ts";
 import { authorizeQueue } from "../../base/access/authorize.ts";
 import { ServiceError } from "../../base/api/errors.ts";
@@ -147,11 +147,8 @@ export class QueueService {
     const deadLetter = await this.#moveToDeadLetter(exhausted, call).catch((error: unknown) => {
       throw afterWrite("the job has no attempt left, and a later take will move it", error);
     });
-    return {
-      job: deadLetter === null ? newJob : { ...job, deadLetter },
-      replayed,
-      expiresFirst: false,
-    };
+    // The failure has counted even if a write has replaced the job since, and a repetition says so.
+    return { job: { ...job, deadLetter }, replayed, expiresFirst: false };
   }
 
   /** Returns the rest of a job's own time to live. That of a TTL group is usually renewed. */
