@@ -88,7 +88,7 @@ test("a node whose backup folder is dead at its start serves, and stops", async 
   if (mountDead(machine, folder) === null) {
     return context.skip("needs FUSE and the right to mount");
   }
-  const node = await startNode(machine, [`--backup-target=${folder}/f`]);
+  const node = await startNode(machine, [`--backup-target=${folder}/f`, "--await-restore=false"]);
   await node.ready();
   node.child.kill("SIGTERM");
   assert.equal(await endOf(node), 0, node.output());

@@ -86,7 +86,7 @@ const putOf = (key: string) => ({ op: "put", key, value: "first" });
 const keys: Record<string, Entry> = {
   putKey: keyed(
     onKey((name) => [`PUT /v1/kv/${name}`, "first"]),
-    onKey((name) => [`PUT /v1/kv/${name}?prev=true`, "x".repeat(1_100_000)]),
+    onKey((name) => [`PUT /v1/kv/${name}?previous=true`, "x".repeat(1_100_000)]),
   ),
   deleteKey: keyed(onKey((name) => [`DELETE /v1/kv/${name}`])),
   deleteKeys: keyed(
@@ -451,7 +451,10 @@ function inStandby(request: (step: (to: number) => Sent, name: string) => Sent):
       return [`POST /v1/restores/standby?${runs}&${place}&applying=${to}`, outline];
     };
     await other(`POST /v1/restores?run=${name}0&after_promotion=true`, outline);
-    await other(`POST /v1/restores/standby?run=${name}0&${place}&applying=0`, outline);
+    await other(
+      `POST /v1/restores/standby?run=${name}0&previous_run=${name}0&${place}&applying=0`,
+      outline,
+    );
     const state = async () => (await other("GET /v1/restores/standby")).standby.run;
     const later = () => other(...step(2));
     return { request: request(step, name), later, state, end: abandonOf(other) };
