@@ -90,7 +90,7 @@ export const Type = {
 
   /** An object whose members may have any name. */
   Record: <Json>(value: Schema<Json>): Schema<Readonly<Record<string, Json>>> =>
-    typed({ type: "object", patternProperties: { "^.*$": value } }),
+    typed({ type: "object", patternProperties: { "^[\\s\\S]*$": value } }),
 
   /** Any schema. The caller promises that its values have this type. */
   Unsafe: <Json>(schema: object): Schema<Json> => typed(schema),

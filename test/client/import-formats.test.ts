@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { Readable } from "node:stream";
 import { describe, test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { readItems, type FileFormat } from "../../client/cli/formats/formats.ts";
 import type { ImportItem } from "../../client/cli/formats/items.ts";
 import { JsonReader } from "../../client/cli/formats/json-reader.ts";
@@ -237,21 +237,17 @@ test("JSON is read the same wherever its pieces end", async () => {
   const documents = fc.array(
     fc.oneof(fc.jsonValue(), fc.string({ unit: fc.constantFrom(...'\\"{]') })),
   );
-  const property = fc.asyncProperty(
-    documents,
-    fc.integer({ min: 1, max: 9 }),
-    async (all, size) => {
-      const text = JSON.stringify(all, null, size % 2);
-      const pieces = text.match(new RegExp(`.{1,${size}}`, "gs")) ?? [];
-      const reader = new JsonReader(Readable.from(pieces), "file");
-      const values = [];
-      for await (const _ of reader.elements()) {
-        values.push((await reader.value()).value);
-      }
-      assert.deepEqual(values, JSON.parse(text));
-      assert.equal(reader.line, text.split("\n").length);
-    },
-  );
+  const property = fc.property(documents, fc.integer({ min: 1, max: 9 }), async (all, size) => {
+    const text = JSON.stringify(all, null, size % 2);
+    const pieces = text.match(new RegExp(`.{1,${size}}`, "gs")) ?? [];
+    const reader = new JsonReader(Readable.from(pieces), "file");
+    const values = [];
+    for await (const _ of reader.elements()) {
+      values.push((await reader.value()).value);
+    }
+    assert.deepEqual(values, JSON.parse(text));
+    assert.equal(reader.line, text.split("\n").length);
+  });
   await fc.assert(property, fuzzParameters(200));
 });
 

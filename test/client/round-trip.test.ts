@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { createServer, type IncomingMessage, type ServerResponse } from "node:http";
 import { buffer } from "node:stream/consumers";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { Flotilla } from "../../client/index.ts";
 import { startServer } from "../server/support.ts";
 import { fuzzParameters } from "../support/seed.ts";
@@ -151,7 +151,7 @@ test("JSON that is read and stored again", async (context) => {
 
   await context.test("means what the function has returned", async () => {
     const value = fc.jsonValue({ maxDepth: 3 });
-    const property = fc.asyncProperty(value, value, async (before, after) => {
+    const property = fc.property(value, value, async (before, after) => {
       const text = await updated(JSON.stringify(before, null, 1), () => after);
       assert.equal(JSON.stringify(JSON.parse(text ?? "")), JSON.stringify(after));
     });

@@ -7,7 +7,7 @@ import { join } from "node:path";
 import { Readable } from "node:stream";
 import { buffer, text } from "node:stream/consumers";
 import { test, type TestContext } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { Flotilla, type Entry } from "../../client/index.ts";
 import { encodeFailure } from "../../storage/backup/records/records.ts";
 import { startCluster } from "../support/cluster.ts";
@@ -161,7 +161,9 @@ test("export and import", async (context) => {
     const largest = { key: Buffer.alloc(1024, 0xfe), value: Buffer.alloc(1024 * 1024, 1) };
     const type = "application/x-www-form-urlencoded";
     await store(url, { route: "batch", ...largest, type, ttl: "none" });
-    await Promise.all(fc.sample(writes, { seed, numRuns: 250 }).map((each) => store(url, each)));
+    await Promise.all(
+      (await fc.sample(writes, { seed, numRuns: 250 })).map((each) => store(url, each)),
+    );
     const state = async () =>
       (await listed()).map(({ keyBytes, value, contentType, expiresInMs, ttlGroup }) => {
         return [hex(keyBytes), hex(value), contentType, hours(expiresInMs), ttlGroup];

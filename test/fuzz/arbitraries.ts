@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { Frame } from "../../cluster/multiraft/interfaces/transport.ts";
 import type { Configuration } from "../../cluster/types.ts";
 import { LogIndex, NodeId, Revision, ShardId, Term } from "../../cluster/types.ts";

@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { newestFeatureLevel } from "../../cluster/feature-level.ts";
 import { union } from "../../cluster/sharding/arcs.ts";
 import { circle } from "../../cluster/sharding/tokens.ts";

@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { Prng } from "../support/prng.ts";
 import { comparable } from "../support/comparable.ts";
 import { mutate } from "./mutate.ts";
@@ -38,8 +38,12 @@ export function decoder<T>(line: {
 const decodeMsMax = 2000;
 
 /** Checks that random values are the same after they were encoded and decoded. */
-export function checkRoundTrip({ any, encode, decode }: Decoder, runs: number, seed: number): void {
-  for (const value of fc.sample(any, { numRuns: runs, seed })) {
+export async function checkRoundTrip(
+  { any, encode, decode }: Decoder,
+  runs: number,
+  seed: number,
+): Promise<void> {
+  for (const value of await fc.sample(any, { numRuns: runs, seed })) {
     assert.deepEqual(comparable(decode(Buffer.from(encode(value)))), comparable(value));
   }
 }
@@ -48,9 +52,13 @@ export function checkRoundTrip({ any, encode, decode }: Decoder, runs: number, s
  * Decodes samples with random changes. Each must lead to a value, to `refused` or to the documented
  * error within a short time. Returns the number of samples that were refused.
  */
-export function checkMutations(decoder: Decoder, runs: number, seed: number): number {
+export async function checkMutations(
+  decoder: Decoder,
+  runs: number,
+  seed: number,
+): Promise<number> {
   const random = new Prng(seed);
-  const samples = fc.sample(decoder.any, { numRuns: 200, seed }).map(decoder.encode);
+  const samples = (await fc.sample(decoder.any, { numRuns: 200, seed })).map(decoder.encode);
   let count = 0;
   for (let run = 0; run < runs; run++) {
     const bytes = mutate(random.pick(samples), random.pick(samples), random);

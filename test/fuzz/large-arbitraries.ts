@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { newestFeatureLevel } from "../../cluster/feature-level.ts";
 import { LogIndex, Revision } from "../../cluster/types.ts";
 import type { Command, CommandEnvelope, CommandOutcome } from "../../storage/commands/commands.ts";

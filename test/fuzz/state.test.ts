@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { Revision, ShardId } from "../../cluster/types.ts";
 import { newestFeatureLevel } from "../../cluster/feature-level.ts";
 import { NodeId } from "../../cluster/types.ts";
@@ -52,7 +52,7 @@ function readable(encoded: Uint8Array): CommandEnvelope | null {
 test(`Every command that can be read can be applied and written (SEED=${seed})`, async () => {
   const random = new Prng(seed);
   const any = fc.oneof(anyEnvelope, usualEnvelope, anyLargeEnvelope);
-  const samples = fc.sample(any, { numRuns: runs / 3, seed }).map(encodeCommandEnvelope);
+  const samples = (await fc.sample(any, { numRuns: runs / 3, seed })).map(encodeCommandEnvelope);
   const harness = await ShardHarness.create();
   let applied = 0;
   for (const sample of samples) {
@@ -79,8 +79,8 @@ test(`Every command that can be read can be applied and written (SEED=${seed})`,
 
 test(`Every step of an arc move that can be read can be applied at any stage (SEED=${seed})`, async () => {
   const random = new Prng(seed);
-  const odd = fc.sample(anyArcEnvelope, { numRuns: 50, seed }).map(encodeCommandEnvelope);
-  const usual = fc.sample(usualEnvelope, { numRuns: 200, seed });
+  const odd = (await fc.sample(anyArcEnvelope, { numRuns: 50, seed })).map(encodeCommandEnvelope);
+  const usual = await fc.sample(usualEnvelope, { numRuns: 200, seed });
   const name = nameThat(true, (at) => `{t${at}}`);
   const rows: readonly CommandEnvelope[] = [
     plain({ type: "group_keep", group: bytes(name), ttlMs: 5000 }),
@@ -182,7 +182,7 @@ function applyOrTell(harness: ShardHarness, envelope: CommandEnvelope, encoded: 
 /** Returns a shard with rows in every table. */
 async function fullShard(): Promise<ShardHarness> {
   const harness = await ShardHarness.create();
-  for (const envelope of fc.sample(usualEnvelope, { numRuns: 60, seed })) {
+  for (const envelope of await fc.sample(usualEnvelope, { numRuns: 60, seed })) {
     harness.apply([envelope]);
   }
   for (const key of ["a", "b"]) {

@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { firstFeatureLevel, newestFeatureLevel } from "../../cluster/feature-level.ts";
 import { changeMap } from "../../cluster/sharding/map-change.ts";
 import type { MapChange } from "../../cluster/sharding/cluster-map.ts";

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import type { IncomingMessage } from "node:http";
 import { describe, test, type TestContext } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { Flotilla, NotDoneError } from "../../client/index.ts";
 import * as wire from "../../client/connection/http/wire.ts";
 import { startServer } from "../server/support.ts";
@@ -65,7 +65,7 @@ for (const [title, prefix, start] of proxies) {
       server.request({ method, url: `${route}?key64=${Buffer.from(name).toString("base64url")}` });
     const forNames = (what: string, runs: number, check: (name: string) => Promise<void>) =>
       context.test(what, () =>
-        fc.assert(fc.asyncProperty(names, check), {
+        fc.assert(fc.property(names, check), {
           ...fuzzParameters(runs),
           examples: examples.map((name): [string] => [name]),
         }),

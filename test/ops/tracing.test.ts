@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import {
   formatTraceparent,
   parseTraceparent,
@@ -63,11 +63,11 @@ test("a malformed traceparent is ignored", () => {
   }
 });
 
-test(`any context survives being written and read (SEED=${seed})`, () => {
-  fc.assert(
+test(`any context survives being written and read (SEED=${seed})`, async () => {
+  await fc.assert(
     fc.property(
       fc.boolean(),
-      fc.infiniteStream(fc.double({ min: 0, max: 0.999, noNaN: true })),
+      fc.iterator(fc.double({ min: 0, max: 0.999, noNaN: true }), { minLength: Infinity }),
       (isSampled, chance) => {
         const random = (): number => chance.next().value ?? 0;
         const context = { traceId: randomId(32, random), spanId: randomId(16, random), isSampled };

@@ -145,7 +145,7 @@ test("browsers may play only sound and video, and never run scripts", async () =
     ["video/x+xml", false],
     ["text/html", false],
   ] as const) {
-    await put("/v1/kv/media", "x", { "content-type": type });
+    assert.ok((await put("/v1/kv/media", "x", { "content-type": type })).statusCode < 300, type);
     const policy = String((await get("/v1/kv/media")).headers["content-security-policy"]);
     assert.match(policy, /^sandbox( allow-same-origin)?; default-src 'none'/);
     assert.equal(policy.includes("media-src 'self'"), mayPlay, type);

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { newestFeatureLevel } from "../../cluster/feature-level.ts";
 import {
   chooseArcs,
@@ -91,10 +91,10 @@ describe("a plan of arc moves", () => {
     assert.equal(nextShardId(back), 17);
   });
 
-  test("keeps the shares even and the map valid, whatever is added and removed", () => {
+  test("keeps the shares even and the map valid, whatever is added and removed", async () => {
     const steps = fc.array(fc.integer({ min: -4, max: 5 }), { maxLength: 5 });
     const sizes = fc.integer({ min: 1, max: 6 });
-    fc.assert(
+    await fc.assert(
       fc.property(sizes, fc.constantFrom(1, 4, 16), steps, fc.nat(), (size, tokens, all, pick) => {
         // Founded shares are uneven with few tokens, so all keys first go to one shard.
         let map = remove(founded(size, tokens), idsFrom(ShardId(2), size - 1));

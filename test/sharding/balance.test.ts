@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, test } from "node:test";
 import { type BalanceOptions, planBalance } from "../../cluster/sharding/balance-plan.ts";
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
@@ -86,8 +86,8 @@ const grown = fc
   });
 
 describe("A plan for balance", () => {
-  test("leads to a balanced map, for which the next plan is empty", () => {
-    fc.assert(
+  test("leads to a balanced map, for which the next plan is empty", async () => {
+    await fc.assert(
       fc.property(grown, (map) => {
         assert.deepEqual(run(apply(map, run(map).moves)).moves, []);
       }),
@@ -95,8 +95,8 @@ describe("A plan for balance", () => {
     );
   });
 
-  test("spreads voters over zones, and evenly over the nodes, like the slower optimal search", () => {
-    fc.assert(
+  test("spreads voters over zones, and evenly over the nodes, like the slower optimal search", async () => {
+    await fc.assert(
       fc.property(grown, (map) => {
         const zoneOf = new Map(map.nodes.map(({ id, zone }) => [id, zone]));
         const crowding = (voters: readonly NodeId[]): number => {
@@ -126,8 +126,8 @@ describe("A plan for balance", () => {
     );
   });
 
-  test("moves as few replicas as possible within one zone", () => {
-    fc.assert(
+  test("moves as few replicas as possible within one zone", async () => {
+    await fc.assert(
       fc.property(
         fc.integer({ min: 3, max: 8 }),
         fc.integer({ min: 1, max: 5 }),

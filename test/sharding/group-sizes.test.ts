@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
 import { planResize } from "../../cluster/sharding/group-sizes.ts";
 import { afterMove } from "../../cluster/sharding/replacement.ts";
@@ -23,8 +23,8 @@ function resized(before: ClusterMap, replicationFactor: number, down: readonly s
 
 const zonesOf = fc.array(fc.constantFrom("a", "b", "c"), { minLength: 1, maxLength: 8 });
 
-test("a resize gives every shard the factor, in as many zones as possible", () => {
-  fc.assert(
+test("a resize gives every shard the factor, in as many zones as possible", async () => {
+  await fc.assert(
     fc.property(zonesOf, fc.nat(), fc.nat(), (zones, first, second) => {
       const factorOf = (pick: number) => 1 + (pick % Math.min(7, zones.length));
       const [from, to] = [factorOf(first), factorOf(second)];

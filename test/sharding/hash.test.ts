@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { hash32 } from "../../cluster/sharding/hash.ts";
 import { fuzzParameters } from "../support/seed.ts";
 import { bytes } from "../support/maps.ts";
@@ -40,14 +40,14 @@ test("hash32 gives the published values of well-known texts", () => {
   assert.equal(hash32(bytes("Nobody inspects the spammish repetition")), 0xe2293b2f);
 });
 
-test("hash32 of a range equals hash32 of a copy of that range, whatever surrounds it", () => {
+test("hash32 of a range equals hash32 of a copy of that range, whatever surrounds it", async () => {
   const range = fc.tuple(
     fc.uint8Array({ maxLength: 300, size: "max" }),
     fc.nat(300),
     fc.nat(300),
     fc.nat(),
   );
-  fc.assert(
+  await fc.assert(
     fc.property(range, ([outer, a, b, seed]) => {
       const start = Math.min(a, b, outer.length);
       const end = Math.min(Math.max(a, b), outer.length);

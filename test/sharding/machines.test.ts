@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, test } from "node:test";
 import { newestFeatureLevel } from "../../cluster/feature-level.ts";
 import { planBalance } from "../../cluster/sharding/balance-plan.ts";
@@ -113,7 +113,7 @@ describe("the machine rule", () => {
     );
   }
 
-  test("holds after every change of a cluster with uneven machines, and breaches end", () => {
+  test("holds after every change of a cluster with uneven machines, and breaches end", async () => {
     const sizes = fc.array(fc.integer({ min: 1, max: 4 }), { minLength: 1, maxLength: 5 });
     const property = fc.property(sizes, fc.nat(), (machines, seed) => {
       const random = new Prng(seed);
@@ -131,7 +131,7 @@ describe("the machine rule", () => {
       assert.deepEqual(balanceOf(map), []);
       assertSpread(map);
     });
-    fc.assert(property, fuzzParameters(100));
+    await fc.assert(property, fuzzParameters(100));
   });
 
   test("keeps the replicas of a dead machine off the other two", () => {
@@ -184,7 +184,7 @@ describe("lanes", () => {
     assert.deepEqual(balanceOf(map), []);
   }
 
-  test("are whole and even after founding, growing and shrinking, with few moves", () => {
+  test("are whole and even after founding, growing and shrinking, with few moves", async () => {
     const range = (min: number, max: number) => fc.integer({ min, max });
     const shapes = [range(3, 5), range(2, 5), range(1, 24), fc.boolean()] as const;
     const property = fc.property(...shapes, (count, size, shards, isAtOnce) => {
@@ -214,7 +214,7 @@ describe("lanes", () => {
         assertLanes(map);
       }
     });
-    fc.assert(property, fuzzParameters(40));
+    await fc.assert(property, fuzzParameters(40));
   });
 
   test("move no shards of nodes that are not processes of one command", () => {

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { decodeMap, encodeMap } from "../../cluster/sharding/map-json.ts";
 import { newestFeatureLevel } from "../../cluster/feature-level.ts";
 import { planPlacement } from "../../cluster/sharding/placement.ts";
@@ -32,8 +32,8 @@ test("A map names its feature level when that is not the first one", () => {
   assert.deepEqual(mapOf(decodeMap(encodeMap(raised))), raised);
 });
 
-test("Every map survives encoding and decoding, and encodes to the same bytes again", () => {
-  fc.assert(
+test("Every map survives encoding and decoding, and encodes to the same bytes again", async () => {
+  await fc.assert(
     fc.property(nodesArbitrary(9), (nodes) => {
       const grown = change(map, ...nodes.map((each) => ({ type: "putNode", node: each }) as const));
       const placed = change(grown, { type: "setReplicas", replicas: planPlacement(grown) });
@@ -106,9 +106,9 @@ describe("A decoder refuses, with a reason,", () => {
     assert.match(refusal('"epoch":2', '"epoch":0'), /epoch must be a whole number from 1/);
   });
 
-  test("any other input, without throwing", () => {
+  test("any other input, without throwing", async () => {
     const anything = fc.oneof(fc.uint8Array(), fc.json().map(bytes));
-    fc.assert(
+    await fc.assert(
       fc.property(anything, (input) => {
         assert.equal(decodeMap(input).type, "refused");
       }),
@@ -116,9 +116,9 @@ describe("A decoder refuses, with a reason,", () => {
     );
   });
 
-  test("a valid map with any one byte changed, unless it is a valid map again", () => {
+  test("a valid map with any one byte changed, unless it is a valid map again", async () => {
     const original = encodeMap(map);
-    fc.assert(
+    await fc.assert(
       fc.property(fc.nat(original.length - 1), fc.integer({ min: 1, max: 255 }), (at, flip) => {
         const damaged = original.slice();
         damaged[at] = (damaged[at] ?? 0) ^ flip;

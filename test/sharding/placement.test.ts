@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { ClusterMap, NodeRecord, ShardReplicas } from "../../cluster/sharding/cluster-map.ts";
 import { planPlacement } from "../../cluster/sharding/placement.ts";
 import { NodeId, ShardId } from "../../cluster/types.ts";
@@ -77,8 +77,8 @@ function zoneCounts(map: PlacedMap, voters: readonly NodeId[]): ReadonlyMap<stri
 }
 
 describe("For any nodes, zones, states and earlier places,", () => {
-  test("no shard has two replicas on one node, or any on a node that is not active", () => {
-    fc.assert(
+  test("no shard has two replicas on one node, or any on a node that is not active", async () => {
+    await fc.assert(
       fc.property(arbitraryMap, (map) => {
         const active = new Set(activeNodes(map).map((each) => each.id));
         for (const shard of planPlacement(map)) {
@@ -91,8 +91,8 @@ describe("For any nodes, zones, states and earlier places,", () => {
     );
   });
 
-  test("a data shard has as many voters as the replication factor, or as there are active nodes", () => {
-    fc.assert(
+  test("a data shard has as many voters as the replication factor, or as there are active nodes", async () => {
+    await fc.assert(
       fc.property(arbitraryMap, (map) => {
         const wanted = Math.min(map.replicationFactor, activeNodes(map).length);
         for (const shard of dataShards(planPlacement(map))) {
@@ -103,8 +103,8 @@ describe("For any nodes, zones, states and earlier places,", () => {
     );
   });
 
-  test("two replicas share a zone only when every other zone with a free node has nearly as many", () => {
-    fc.assert(
+  test("two replicas share a zone only when every other zone with a free node has nearly as many", async () => {
+    await fc.assert(
       fc.property(arbitraryMap, (map) => {
         for (const shard of planPlacement(map)) {
           const counts = [...zoneCounts(map, shard.voters)];
@@ -120,8 +120,8 @@ describe("For any nodes, zones, states and earlier places,", () => {
     );
   });
 
-  test("a map that was placed is not changed by placing it again", () => {
-    fc.assert(
+  test("a map that was placed is not changed by placing it again", async () => {
+    await fc.assert(
       fc.property(arbitraryMap, (map) => {
         const plan = planPlacement(map);
         assert.deepEqual(planPlacement(withPlan(map, plan)), plan);
@@ -130,8 +130,8 @@ describe("For any nodes, zones, states and earlier places,", () => {
     );
   });
 
-  test("within one zone, voters and preferred leaders per node differ by at most one", () => {
-    fc.assert(
+  test("within one zone, voters and preferred leaders per node differ by at most one", async () => {
+    await fc.assert(
       fc.property(arbitraryMap, (map) => {
         const flat = { ...map, nodes: map.nodes.map((each) => ({ ...each, zone: "a" })) };
         const data = dataShards(planPlacement(flat));
@@ -188,8 +188,8 @@ function costOf(map: PlacedMap, voters: readonly (readonly NodeId[])[]): readonl
 describe("Compared with every possible placement of a small cluster,", () => {
   const smallMap = mapArbitrary({ nodesMax: 5, shardsMax: 3 });
 
-  test("none has better spread zones, then better balanced nodes, then fewer moves", () => {
-    fc.assert(
+  test("none has better spread zones, then better balanced nodes, then fewer moves", async () => {
+    await fc.assert(
       fc.property(smallMap, (map) => {
         const ids = activeNodes(map).map((each) => each.id);
         const data = dataShards(planPlacement(map));
@@ -205,8 +205,8 @@ describe("Compared with every possible placement of a small cluster,", () => {
     );
   });
 
-  test("no choice of preferred leaders among the voters is better balanced, or as balanced with fewer changes", () => {
-    fc.assert(
+  test("no choice of preferred leaders among the voters is better balanced, or as balanced with fewer changes", async () => {
+    await fc.assert(
       fc.property(smallMap, (map) => {
         const data = dataShards(planPlacement(map));
         const before = map.shards.slice(1).map((shard) => shard.voters[0]);

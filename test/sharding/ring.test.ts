@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { hash32 } from "../../cluster/sharding/hash.ts";
 import { Ring } from "../../cluster/sharding/ring.ts";
 import { hashOf } from "../../cluster/sharding/routing.ts";
@@ -18,14 +18,14 @@ function shardsWith(tokens: readonly number[], shardCount: number): ReturnType<t
   );
 }
 
-test("A key belongs to the owner of the first token at or after its hash, around the circle", () => {
+test("A key belongs to the owner of the first token at or after its hash, around the circle", async () => {
   const token = fc.oneof(
     fc.nat(2 ** 31),
     fc.integer({ min: 0, max: 2 ** 32 - 1 }),
     fc.constantFrom(0, 1, 2 ** 31, 2 ** 32 - 1),
   );
   const tokens = fc.array(token, { minLength: 1, maxLength: 40 });
-  fc.assert(
+  await fc.assert(
     fc.property(tokens, fc.integer({ min: 1, max: 4 }), (list, shardCount) => {
       const shards = shardsWith(list, shardCount);
       const ring = new Ring({ shards });

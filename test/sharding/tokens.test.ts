@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { Ring } from "../../cluster/sharding/ring.ts";
 import { chooseTokens, circle } from "../../cluster/sharding/tokens.ts";
 import type { TokenOwner } from "../../cluster/sharding/tokens.ts";
@@ -54,8 +54,8 @@ test("Counted in keys, the largest of 64 shards stays below 1.25 times the mean"
   assert.ok(largest < (1.25 * 200_000) / 64, `${largest} keys`);
 });
 
-test("Shards of any weights stay below 1.25 times their fair share, in whatever order they join", () => {
-  fc.assert(
+test("Shards of any weights stay below 1.25 times their fair share, in whatever order they join", async () => {
+  await fc.assert(
     fc.property(weightsArbitrary, (weights) => {
       const largest = largestShare(grow(weights, 64));
       assert.ok(largest < 1.25, `${largest}`);
@@ -64,8 +64,8 @@ test("Shards of any weights stay below 1.25 times their fair share, in whatever 
   );
 });
 
-test("Adding a shard moves about 1/(n+1) of the keys, all of them to it; removing it gives every key back", () => {
-  fc.assert(
+test("Adding a shard moves about 1/(n+1) of the keys, all of them to it; removing it gives every key back", async () => {
+  await fc.assert(
     fc.property(weightsArbitrary, fc.integer({ min: 16, max: 100 }), (weights, tokensPerShard) => {
       const before = grow(weights, tokensPerShard);
       const [tokens] = chooseTokens(before, [{ weight: 1, count: tokensPerShard }]);
@@ -86,8 +86,8 @@ test("Adding a shard moves about 1/(n+1) of the keys, all of them to it; removin
   );
 });
 
-test("Removing any shard moves no key between the others", () => {
-  fc.assert(
+test("Removing any shard moves no key between the others", async () => {
+  await fc.assert(
     fc.property(weightsArbitrary, fc.nat(), (weights, pick) => {
       const all = grow([1, ...weights], 16);
       const gone = all[pick % all.length];
@@ -102,14 +102,14 @@ test("Removing any shard moves no key between the others", () => {
   );
 });
 
-test("New tokens are on the circle, ascending, and never equal to other tokens, even on a ring with arbitrary tokens", () => {
+test("New tokens are on the circle, ascending, and never equal to other tokens, even on a ring with arbitrary tokens", async () => {
   const token = fc.oneof(
     fc.integer({ min: 0, max: circle - 1 }),
     fc.nat(50),
     fc.constant(circle - 1),
   );
   const explicit = fc.uniqueArray(token, { minLength: 2, maxLength: 60 });
-  fc.assert(
+  await fc.assert(
     fc.property(explicit, fc.integer({ min: 1, max: 64 }), (present, count) => {
       const sorted = present.toSorted((a, b) => a - b);
       const shards = [bareShard(1, sorted.slice(0, 1)), bareShard(2, sorted.slice(1))];

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { describe, it } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { newestFeatureLevel } from "../../cluster/feature-level.ts";
 import {
   type AccessAuthor,
@@ -232,8 +232,8 @@ const anyChange: fc.Arbitrary<AccessChange> = fc.oneof(
   fc.record({ type: fc.constant("delete_role" as const), name: roleNames }),
 );
 
-it("after any changes, access stays on, roles exist, and only time removes the last administrator", () => {
-  fc.assert(
+it("after any changes, access stays on, roles exist, and only time removes the last administrator", async () => {
+  await fc.assert(
     fc.property(fc.array(fc.tuple(anyChange, fc.nat(5)), { maxLength: 40 }), (steps) => {
       let state = openAccess;
       let atMs = 0;

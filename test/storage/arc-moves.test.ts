@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
 import { withArcsMoved } from "../../cluster/sharding/shard-changes.ts";
 import { Revision, ShardId } from "../../cluster/types.ts";
@@ -461,68 +461,63 @@ test("a read over shards is repeated if its keys have been away, whatever has mo
 });
 
 test("two shards that move arcs to and fro answer like one shard", async () => {
-  const property = fc.asyncProperty(
-    fc.array(step, { minLength: 10, maxLength: 40 }),
-    async (steps) => {
-      const shards = await MovingShards.create();
-      const { donor, taker } = shards;
-      const model = await ShardHarness.create();
-      const follower = (await MovingShards.create()).donor;
-      // The follower writes its rows at other entries, and must still reach the donor's digest.
-      const apply = donor.applyEntry.bind(donor);
-      donor.applyEntry = (payload) => {
-        follower.applyEntry(payload);
-        return apply(payload);
-      };
-      const left = [...steps];
-      let isBack = false;
-      let isCancelled = false;
-      let abort = new AbortController();
-      shards.before = async () => {
-        const { writes = [], event = "none" } = left.shift() ?? {};
-        for (const command of writes) {
-          const owners = taker.machine.ownership.row.arcs === null ? [donor] : [donor, taker];
-          const results = owners
-            .map((it) => it.run(command).type)
-            .filter((type) => type !== "moved");
-          assert.deepEqual(results, results.length === 0 ? [] : [model.run(command).type]);
-        }
-        for (const shard of event === "restart" ? [donor, taker] : []) {
-          await shard.persist();
-          await shard.restart();
-        }
-        (event === "repeat" ? shards.sent : []).forEach(({ shard, command }) => shard.run(command));
-        isCancelled ||= event === "cancel";
-        if (event === "new mover") {
-          abort.abort();
-        }
-      };
-      for (let move = shards.plan(); left.length > 0 || abort.signal.aborted;) {
-        abort = new AbortController();
-        const control = { signal: abort.signal, isCancelled: () => isCancelled };
-        const end = await shards
-          .run(move, control)
-          .catch((error: unknown) => assert.equal(error, abort.signal.reason));
-        if (end !== undefined) {
-          assert.notEqual(end.type, "refused");
-          isBack = isBack !== (end.type === "done");
-          isCancelled = false;
-          abort = new AbortController();
-          move = shards.plan(isBack);
-        }
+  const property = fc.property(fc.array(step, { minLength: 10, maxLength: 40 }), async (steps) => {
+    const shards = await MovingShards.create();
+    const { donor, taker } = shards;
+    const model = await ShardHarness.create();
+    const follower = (await MovingShards.create()).donor;
+    // The follower writes its rows at other entries, and must still reach the donor's digest.
+    const apply = donor.applyEntry.bind(donor);
+    donor.applyEntry = (payload) => {
+      follower.applyEntry(payload);
+      return apply(payload);
+    };
+    const left = [...steps];
+    let isBack = false;
+    let isCancelled = false;
+    let abort = new AbortController();
+    shards.before = async () => {
+      const { writes = [], event = "none" } = left.shift() ?? {};
+      for (const command of writes) {
+        const owners = taker.machine.ownership.row.arcs === null ? [donor] : [donor, taker];
+        const results = owners.map((it) => it.run(command).type).filter((type) => type !== "moved");
+        assert.deepEqual(results, results.length === 0 ? [] : [model.run(command).type]);
       }
-      const valuesOf = async (shard: ShardHarness) =>
-        (await listed(shard)).map((line) => line.replace(/ \d+ \d+ (\d+)$/, " $1"));
-      assert.deepEqual(
-        [...(await valuesOf(donor)), ...(await valuesOf(taker))].sort(),
-        (await valuesOf(model)).toSorted(),
-      );
-      assert.equal(
-        donor.machine.deadlineCount + taker.machine.deadlineCount,
-        model.machine.deadlineCount,
-      );
-      assert.equal(follower.machine.digest, donor.machine.digest);
-    },
-  );
+      for (const shard of event === "restart" ? [donor, taker] : []) {
+        await shard.persist();
+        await shard.restart();
+      }
+      (event === "repeat" ? shards.sent : []).forEach(({ shard, command }) => shard.run(command));
+      isCancelled ||= event === "cancel";
+      if (event === "new mover") {
+        abort.abort();
+      }
+    };
+    for (let move = shards.plan(); left.length > 0 || abort.signal.aborted;) {
+      abort = new AbortController();
+      const control = { signal: abort.signal, isCancelled: () => isCancelled };
+      const end = await shards
+        .run(move, control)
+        .catch((error: unknown) => assert.equal(error, abort.signal.reason));
+      if (end !== undefined) {
+        assert.notEqual(end.type, "refused");
+        isBack = isBack !== (end.type === "done");
+        isCancelled = false;
+        abort = new AbortController();
+        move = shards.plan(isBack);
+      }
+    }
+    const valuesOf = async (shard: ShardHarness) =>
+      (await listed(shard)).map((line) => line.replace(/ \d+ \d+ (\d+)$/, " $1"));
+    assert.deepEqual(
+      [...(await valuesOf(donor)), ...(await valuesOf(taker))].sort(),
+      (await valuesOf(model)).toSorted(),
+    );
+    assert.equal(
+      donor.machine.deadlineCount + taker.machine.deadlineCount,
+      model.machine.deadlineCount,
+    );
+    assert.equal(follower.machine.digest, donor.machine.digest);
+  });
   await fc.assert(property, fuzzParameters(40));
 });

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { ruleChanges } from "../../cluster/feature-level.ts";
 import type { Command, CommandOutcome } from "../../storage/commands/commands.ts";
 import { answersOfRow } from "../../storage/retries/answer-rows.ts";
@@ -82,7 +82,7 @@ const anyStep = fc.oneof(
 );
 
 test("shared rows answer like single ones, through acknowledgements, moves and restarts", async () => {
-  const property = fc.asyncProperty(fc.array(anyStep, { maxLength: 14 }), async (steps) => {
+  const property = fc.property(fc.array(anyStep, { maxLength: 14 }), async (steps) => {
     const pair = await MovingShards.create();
     const shards = [pair.donor, pair.taker];
     /** The first answer and the fingerprint, by key and Idempotency-Key. */

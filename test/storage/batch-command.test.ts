@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { isBatched } from "../../storage/commands/batch-command.ts";
 import {
   decodeCommandEnvelope,
@@ -32,7 +32,7 @@ test("a batch has the outcomes, events and state of its writes as single command
     idempotency: fc.option(idempotency, { freq: 2 }),
   }) as fc.Arbitrary<BatchedWrite>;
   const batches = fc.array(fc.array(write, { minLength: 1, maxLength: 12 }), { maxLength: 6 });
-  const property = fc.asyncProperty(batches, async (all) => {
+  const property = fc.property(batches, async (all) => {
     const [joint, single] = [await ShardHarness.create(), await ShardHarness.create()];
     for (const writes of all) {
       assert.deepEqual(

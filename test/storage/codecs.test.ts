@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { describe, it } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { firstFeatureLevel } from "../../cluster/feature-level.ts";
 import { Revision } from "../../cluster/types.ts";
 import { encodeWithSingleCopy } from "../../storage/codec/single-copy.ts";
@@ -78,8 +78,8 @@ function throwsCodecErrorOrReturns(decode: () => unknown): unknown {
 
 for (const { name, any, encode, decode } of codecs) {
   describe(`the codec of ${name}`, () => {
-    it("reads what it wrote", () => {
-      fc.assert(
+    it("reads what it wrote", async () => {
+      await fc.assert(
         fc.property(any, (value) => {
           assert.deepEqual(comparable(decode(encode(value))), comparable(value));
         }),
@@ -87,8 +87,8 @@ for (const { name, any, encode, decode } of codecs) {
       );
     });
 
-    it("refuses every prefix and every longer input", () => {
-      fc.assert(
+    it("refuses every prefix and every longer input", async () => {
+      await fc.assert(
         fc.property(any, fc.nat(), (value, cut) => {
           const bytes = encode(value);
           assert.throws(() => decode(bytes.subarray(0, cut % bytes.length)), CodecError);
@@ -98,8 +98,8 @@ for (const { name, any, encode, decode } of codecs) {
       );
     });
 
-    it("answers random bytes with a CodecError", () => {
-      fc.assert(
+    it("answers random bytes with a CodecError", async () => {
+      await fc.assert(
         fc.property(fc.uint8Array({ maxLength: 64 }), (garbage) => {
           throwsCodecErrorOrReturns(() => decode(garbage));
           throwsCodecErrorOrReturns(() => decode(Buffer.concat([Buffer.from([1]), garbage])));
@@ -108,9 +108,9 @@ for (const { name, any, encode, decode } of codecs) {
       );
     });
 
-    it("refuses changed bytes, or decodes them to a value that it can encode", () => {
+    it("refuses changed bytes, or decodes them to a value that it can encode", async () => {
       const change = fc.tuple(fc.nat(), fc.integer({ min: 0, max: 255 }));
-      fc.assert(
+      await fc.assert(
         fc.property(any, fc.array(change, { minLength: 1, maxLength: 4 }), (value, changes) => {
           const bytes = Buffer.from(encode(value));
           for (const [position, byte] of changes) {
@@ -176,8 +176,8 @@ it("The error for a command of a newer format differs from that for malformed by
   assert.throws(() => decodeCommandEnvelope(newer), { code: "unsupported_version" });
 });
 
-it("A replayed outcome differs from the first one only in `replayed`", () => {
-  fc.assert(
+it("A replayed outcome differs from the first one only in `replayed`", async () => {
+  await fc.assert(
     fc.property(anyOutcome, (outcome) => {
       const replayed = decodeOutcome(asReplayed(encodeOutcome(outcome)).encode());
       assert.deepEqual(comparable(replayed), comparable({ ...outcome, replayed: true }));
@@ -204,9 +204,9 @@ describe("encoding with a single copy", () => {
   const write = (writer: ByteWriter, lengths: readonly number[]): void =>
     lengths.forEach((length, at) => writer.bytes(Buffer.alloc(length, at + 1)));
 
-  it("gives the same bytes as the plain encoding, also after a writer has thrown", () => {
+  it("gives the same bytes as the plain encoding, also after a writer has thrown", async () => {
     const anyLengths = fc.array(fc.constantFrom(0, 1, 2047, 2048, 70_000), { maxLength: 5 });
-    fc.assert(
+    await fc.assert(
       fc.property(anyLengths, (lengths) => {
         assert.throws(() => encodeWithSingleCopy(write, [5000, -1]), RangeError);
         assert.deepEqual(encodeWithSingleCopy(write, lengths), encodeWith(write, lengths));

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { describe, it } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { decodeBlock } from "../../storage/backup/records/records.ts";
 import { dataRecords } from "../../storage/backup/shards/shard-records.ts";
 import { bytes, make, plain, ShardHarness } from "../support/shard-harness.ts";
@@ -141,7 +141,7 @@ it("No replica lets a key expire early, whatever leaders, delays and restarts th
     passedMs: fc.constantFrom(0, 0.4, 700, 5000, 10_000),
   });
   await fc.assert(
-    fc.asyncProperty(fc.array(step, { minLength: 30, maxLength: 80 }), async (steps) => {
+    fc.property(fc.array(step, { minLength: 30, maxLength: 80 }), async (steps) => {
       const replicas: { harness: ShardHarness; applied: number; ends: Map<string, number> }[] = [];
       for (const nowMs of [0, 1234.5, 900_000]) {
         const harness = await create();

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { it } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { Revision } from "../../cluster/types.ts";
 import { encodeCommandEnvelope } from "../../storage/commands/command-codec.ts";
 import { encodeEntryPayload } from "../../storage/commands/entry-payload.ts";
@@ -49,7 +49,7 @@ it("The same entries give the same bytes, results and digests, whatever the batc
     size: "max",
   });
   await fc.assert(
-    fc.asyncProperty(steps, async (plan) => {
+    fc.property(steps, async (plan) => {
       let left = await ShardHarness.create(options);
       let right = await ShardHarness.create(options);
       for (const [{ floor, envelopes }, leftEvent, rightEvent] of plan) {

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { it } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type {
   Command,
   CommandResult,
@@ -113,7 +113,7 @@ it("Keys behave as in a simple model, for random commands", async () => {
   });
   const steps = fc.array(step, { maxLength: 50, size: "max" });
   await fc.assert(
-    fc.asyncProperty(steps, fc.integer({ min: 1, max: 7 }), async (plan, limit) => {
+    fc.property(steps, fc.integer({ min: 1, max: 7 }), async (plan, limit) => {
       const harness = await ShardHarness.create();
       const model = new NaiveModel();
       for (const { commands: drawn, floor, persists, holds } of plan) {

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { encodeWith, writeList } from "../../storage/codec/wire-codec.ts";
 import { LockQueue, partyForms } from "../../storage/machine/locks/lock-queue.ts";
 import { fuzzParameters } from "../support/seed.ts";
@@ -22,7 +22,7 @@ const party = fc.record({
 });
 const steps = fc.array(fc.tuple(fc.constantFrom("put", "put", "remove", "shift"), party));
 
-test("an encoded queue behaves like a list, and has the bytes of that list", () => {
+test("an encoded queue behaves like a list, and has the bytes of that list", async () => {
   const property = fc.property(steps, (all) => {
     let queue = LockQueue.empty;
     let list = [];
@@ -54,7 +54,7 @@ test("an encoded queue behaves like a list, and has the bytes of that list", () 
       }
     }
   });
-  fc.assert(property, fuzzParameters(200));
+  await fc.assert(property, fuzzParameters(200));
 });
 
 test("passing a lock decodes as few parties with 1,000 waiters as with 10", async (context) => {

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { describe, it } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { firstFeatureLevel, newestFeatureLevel } from "../../cluster/feature-level.ts";
 import type { MapChange } from "../../cluster/sharding/cluster-map.ts";
 import {
@@ -308,9 +308,9 @@ const anyChange: fc.Arbitrary<MapChange> = fc.oneof(
 );
 
 describe("meta commands", () => {
-  it("are read back as they were written", () => {
+  it("are read back as they were written", async () => {
     const ifEpoch = fc.option(fc.nat());
-    fc.assert(
+    await fc.assert(
       fc.property(anyChange, ifEpoch, (step, epoch) => {
         const command = change(step, epoch);
         assert.deepEqual(
@@ -331,8 +331,8 @@ describe("meta commands", () => {
     assert.deepEqual(decodeMetaCommand(encodeMetaCommand(job)), job);
   });
 
-  it("that are damaged are refused with a CodecError or mean something else, but never crash", () => {
-    fc.assert(
+  it("that are damaged are refused with a CodecError or mean something else, but never crash", async () => {
+    await fc.assert(
       fc.property(anyChange, fc.nat(), fc.nat({ max: 255 }), (step, position, byte) => {
         const bytes = Buffer.from(encodeMetaCommand(change(step)));
         bytes[position % bytes.length] = byte;
@@ -348,7 +348,7 @@ describe("meta commands", () => {
 
   it("lead to the same bytes on every replica", async () => {
     await fc.assert(
-      fc.asyncProperty(fc.array(anyChange, { maxLength: 20 }), async (steps) => {
+      fc.property(fc.array(anyChange, { maxLength: 20 }), async (steps) => {
         const left = await MetaHarness.create();
         const right = await MetaHarness.create();
         const commands: readonly MapCommand[] = [

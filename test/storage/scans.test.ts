@@ -4,7 +4,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, describe, it } from "node:test";
 import { Iterator } from "classic-level/iterator.js";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { LevelDatabase } from "../../storage/disk/level-database.ts";
 import { LevelCursor } from "../../storage/disk/level-cursor.ts";
 import { MemoryDatabase } from "./memory-database.ts";
@@ -83,7 +83,7 @@ for (const { name, open } of databases) {
       harness.run(...texts.map((key) => make.put(key, "")));
       const keys = new Set(texts.map((key) => Buffer.from(key).toString("hex")));
       const limits = fc.constantFrom(3, 1030, 5000);
-      const property = fc.asyncProperty(changes, bounds, limits, async (all, range, limit) => {
+      const property = fc.property(changes, bounds, limits, async (all, range, limit) => {
         await harness.persist();
         for (const [hex, isPut] of all) {
           harness.run({ ...(isPut ? make.put("", "") : make.delete("")), key: keyOf(hex) });
@@ -181,7 +181,7 @@ it("A scan finds exactly the keys of its range, for random keys in the database 
   const step = fc.record({ key, deletes: fc.boolean(), persists: fc.boolean() });
   const bound = fc.array(fc.constantFrom(0, 1, 127, 128, 254, 255), { maxLength: 3 });
   await fc.assert(
-    fc.asyncProperty(fc.array(step, { maxLength: 40 }), bound, bound, async (steps, from, to) => {
+    fc.property(fc.array(step, { maxLength: 40 }), bound, bound, async (steps, from, to) => {
       const harness = await ShardHarness.create();
       const model = new Map<string, Buffer>();
       for (const { key: raw, deletes, persists } of steps) {

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { newestFeatureLevel } from "../../cluster/feature-level.ts";
 import { Revision } from "../../cluster/types.ts";
 import { noRecords } from "../../storage/backup/records/counts.ts";
@@ -63,10 +63,10 @@ async function read(source: ShardRecords): Promise<BackupRecord[]> {
   return records;
 }
 
-test("a stream of records can be split anywhere, and is incomplete wherever it stops", () => {
+test("a stream of records can be split anywhere, and is incomplete wherever it stops", async () => {
   const stream = Buffer.concat([begin, group, end]);
   const place = fc.nat(stream.length - 1);
-  fc.assert(
+  await fc.assert(
     fc.property(place, place, (a, b) => {
       const [first, second] = [Math.min(a, b), Math.max(a, b)];
       const parts = [stream.subarray(0, first), stream.subarray(first, second)];

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { describe, it } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { Command } from "../../storage/commands/commands.ts";
 import { DeadlineHeap } from "../../storage/state/deadline-heap.ts";
 import { bytes, make, ShardHarness } from "../support/shard-harness.ts";
@@ -301,13 +301,13 @@ it("A second expiration of the same key has no effect", async () => {
   assert.equal(await recomputeDigest(harness.machine), harness.machine.digest);
 });
 
-it("The heap returns the earliest deadline first, after any additions, moves and removals", () => {
+it("The heap returns the earliest deadline first, after any additions, moves and removals", async () => {
   const step = fc.record({
     action: fc.constantFrom("add", "move", "remove"),
     target: fc.nat(),
     wakeMs: fc.integer({ min: 0, max: 50 }),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 200 }), (steps) => {
       const heap = new DeadlineHeap<{ wakeMs: number; place: number }>();
       const items: { wakeMs: number; place: number }[] = [];

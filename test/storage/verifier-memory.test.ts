@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
 import { join } from "node:path";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { NodeId } from "../../cluster/types.ts";
 import { planMemory } from "../../server/base/config/memory-plan.ts";
 import { DataDirectory } from "../../storage/directory/data-directory.ts";
@@ -10,9 +10,9 @@ import { TableIndex } from "../../storage/leveldb/table-index.ts";
 import { fuzzParameters } from "../support/seed.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 
-test("the compact index finds the first block whose bound is not below a key", () => {
+test("the compact index finds the first block whose bound is not below a key", async () => {
   const key = fc.stringMatching(/^[ab]{0,5}$/);
-  fc.assert(
+  await fc.assert(
     fc.property(fc.uniqueArray(key, { minLength: 1, maxLength: 5 }), key, (unsorted, sought) => {
       const bounds = unsorted.toSorted();
       const entries = bounds.map((bound, at) =>

@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { firstFeatureLevel, predates, newestFeatureLevel } from "../../cluster/feature-level.ts";
 import { Revision, ShardId } from "../../cluster/types.ts";
 import type {

@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { type FeatureLevel, firstFeatureLevel } from "../../cluster/feature-level.ts";
 import { changeMap, foundingMap } from "../../cluster/sharding/map-change.ts";
 import type {

@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { LogIndex } from "../../cluster/types.ts";
 import type { Query, QueryResult, ScanItem } from "../../storage/commands/queries.ts";
 import {

@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { firstFeatureLevel, newestFeatureLevel } from "../../cluster/feature-level.ts";
 import { Revision } from "../../cluster/types.ts";
 import type {

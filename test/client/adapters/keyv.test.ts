@@ -79,7 +79,9 @@ for (const version of [5, 6]) {
     const play: Parameters<typeof compare>[2] = (prng, client, tick) => {
       const keyv = openKeyv(prng, client, version);
       const key = () => prng.pick(keys);
-      const item = () => ({ key: key(), value: prng.pick(values), ttl: ttlOf(prng) as number });
+      // Keyv 6 deletes an item with the time 0 in a second step, which later calls overtake.
+      const ttl = () => (version === 6 ? ttlOf(prng) || undefined : ttlOf(prng)) as number;
+      const item = () => ({ key: key(), value: prng.pick(values), ttl: ttl() });
       const calls = [
         () => keyv.set(key(), prng.pick(values), ttlOf(prng)),
         () => keyv.set(key(), prng.pick(values), ttlOf(prng)),

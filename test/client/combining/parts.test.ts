@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { type AddressInfo, createServer, type Socket } from "node:net";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { AnswerReader, frameOf, joinFrames } from "../../../client/connection/combining/frames.ts";
 import { Flotilla, NotDoneError } from "../../../client/index.ts";
 import { answerHead, readFrames } from "../../../server/protocols/http/combined/frames.ts";
@@ -10,7 +10,7 @@ import { fuzzParameters } from "../../support/seed.ts";
 
 const bodies = fc.array(fc.uint8Array({ min: 9, max: 11 }), { minLength: 1 });
 
-test("a node reads the parts that the client has written", () => {
+test("a node reads the parts that the client has written", async () => {
   const check = (all: Uint8Array[]) => {
     const headers = { "if-match": '"1"' };
     const frames = all.flatMap(
@@ -22,10 +22,10 @@ test("a node reads the parts that the client has written", () => {
       all.map((body) => [headers, body]),
     );
   };
-  fc.assert(fc.property(bodies, check), fuzzParameters(100));
+  await fc.assert(fc.property(bodies, check), fuzzParameters(100));
 });
 
-test("the client reads answers from chunks of any size", () => {
+test("the client reads answers from chunks of any size", async () => {
   const check = (all: Uint8Array[], size: number) => {
     const bytes = Buffer.concat(
       all.flatMap((body, at) => [
@@ -43,7 +43,10 @@ test("the client reads answers from chunks of any size", () => {
       all.map((body) => ['é"', body]),
     );
   };
-  fc.assert(fc.property(bodies, fc.integer({ min: 1, max: 200 }), check), fuzzParameters(100));
+  await fc.assert(
+    fc.property(bodies, fc.integer({ min: 1, max: 200 }), check),
+    fuzzParameters(100),
+  );
 });
 
 test("combined writes that never get a connection are not done", async (context) => {

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { newestFeatureLevel } from "../../../cluster/feature-level.ts";
 import { Revision } from "../../../cluster/types.ts";
 import { ServiceError } from "../../../server/base/api/errors.ts";
@@ -102,7 +102,7 @@ test("a transaction over four shards answers as it does on one shard", async () 
     tokens.push(typeof held !== "string" && held.type === "lock_held" ? held.token : assert.fail());
   }
   let turn = 0;
-  const property = fc.asyncProperty(anyTransaction, async ({ fence, ...parts }) => {
+  const property = fc.property(anyTransaction, async ({ fence, ...parts }) => {
     const answers: unknown[] = [];
     for (const [at, cluster] of clusters.entries()) {
       const token = Revision((tokens[at] ?? 0) + Number(fence === "lost"));

@@ -88,14 +88,16 @@ export function readRawBodies(app: FastifyInstance, { config, keyspace }: RouteK
   });
 }
 
+const usualType = /^[\w.+-]+\/[\w.+-]+(; ?charset=[\w-]+)?$/;
+
 /**
- * Shows Fastify another content type if the client's does not have the form `type/subtype`. Fastify
- * would refuse it, but a batch accepts it. The client's content type stays in `request.raw`.
+ * Shows Fastify another content type unless the client's has one of the usual forms. Fastify would
+ * refuse a malformed one, but a batch accepts it. The client's content type stays in `request.raw`.
  */
 export const acceptAnyType: onRequestHookHandler = (request, _reply, next) => {
   const type = request.raw.headers["content-type"] ?? "";
   // Without a type, Fastify reads no empty body, and its digest would not be checked.
-  if (type === "" ? hasDigest(request.raw.headers) : !/^[\w.+-]+\/[\w.+-]+(;|$)/.test(type)) {
+  if (type === "" ? hasDigest(request.raw.headers) : !usualType.test(type)) {
     request.headers = { "content-type": "application/octet-stream" };
   }
   next();
