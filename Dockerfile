@@ -2,7 +2,7 @@
 #
 #   docker build -t flotilla .
 #   docker run -p 127.0.0.1:8080:8080 flotilla --insecure
-ARG NODE_IMAGE=node:24-bookworm-slim
+ARG NODE_IMAGE=node:26-bookworm-slim
 
 # Compiles and bundles. Its dependencies stay here: install scripts are not needed, the native
 # modules bring their binaries along.
@@ -67,4 +67,4 @@ HEALTHCHECK --interval=5s --timeout=3s --start-period=30s --retries=5 \
   CMD ["node", "dist/server/healthcheck.js"]
 # The process itself is pid 1 and gets SIGTERM: npm would swallow it. Reaping orphans is left to
 # `init: true`. scripts/lib/local-cluster.ts explains the options of Node.js.
-ENTRYPOINT ["node", "--max-semi-space-size=16", "--use-largepages=silent", "dist/server/main.js"]
+ENTRYPOINT ["node", "--max-semi-space-size=16", "dist/server/main.js"]

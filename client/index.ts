@@ -19,9 +19,6 @@ export class Flotilla extends FlotillaClient {
   }
 
   constructor(options: FlotillaOptions & { readonly tls?: TlsOptions }) {
-    if (!isEdge && typeof globalThis.process?.getBuiltinModule !== "function") {
-      throw new Error("the client needs Node.js 20.16, 22.3 or a later one");
-    }
     // A program that was bundled for Node.js may run in a Worker, whose `node:http` has no sockets.
     const checked = withTls(checkClientOptions(options), isEdge ? [] : nodeTlsNames);
     super(new Caller(isEdge ? new FetchTransport() : new NodeTransport(options.tls), checked));

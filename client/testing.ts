@@ -30,8 +30,6 @@ export interface TemporaryNode extends AsyncDisposable {
 const startMaxMs = 90_000;
 const stopMaxMs = 30_000;
 const outputLengthMax = 16_000;
-/** Oldest major version of Node.js that can run a node. */
-const nodeVersionMin = 22;
 
 const advice =
   "Install the package flotilla in this project, put its command on the PATH, or set " +
@@ -126,9 +124,7 @@ class TemporaryCommand {
 /** Returns the words that run the command `flotilla`. */
 function commandLine(): readonly [string, ...string[]] {
   const command = process.env["FLOTILLA_COMMAND"] || installedCommand() || "flotilla";
-  // The client also runs on versions of Node.js that are too old for a node.
-  const isNewEnough = Number.parseInt(process.versions.node, 10) >= nodeVersionMin;
-  return command.endsWith(".mjs") ? [isNewEnough ? process.execPath : "node", command] : [command];
+  return command.endsWith(".mjs") ? [process.execPath, command] : [command];
 }
 
 /** Returns the command of this package, or of the package `flotilla` in the user's project. */

@@ -61,14 +61,14 @@ image() {
 }
 
 # Builds a replacement for the base image of the Dockerfile. It has everything that the Dockerfile
-# needs: Debian bookworm, Node 24, npm and a user `node`.
+# needs: Debian bookworm, Node 26, npm and a user `node`.
 stand_in() {
   local name=$1 tree=$state/tree mirror
   say "$name cannot be pulled; building a stand-in from Debian's packages"
   need debootstrap debootstrap
   mirror=$(apt-get indextargets --format '$(SITE)' | head -n 1)
   rm -rf "$tree"
-  debootstrap --variant=minbase --include=ca-certificates,libstdc++6 bookworm "$tree" "$mirror" \
+  debootstrap --variant=minbase --include=ca-certificates,libstdc++6,libatomic1 bookworm "$tree" "$mirror" \
     >"$state/debootstrap.log" 2>&1 || cannot "debootstrap failed, see $state/debootstrap.log"
   # The project's development dependencies contain the right version of Node.
   install -m 755 "$root/node_modules/node/bin/node" "$tree/usr/local/bin/node"

@@ -1,9 +1,7 @@
 // Installs the dependencies if they are missing or older than the lock file, so that `npm start`
-// and `npm test` work in a fresh clone. This file is plain JavaScript, because it must also run on
-// older versions of Node.js.
+// and `npm test` work in a fresh clone.
 import { spawnSync } from "node:child_process";
 import { existsSync, lstatSync, statSync } from "node:fs";
-import { delimiter, dirname } from "node:path";
 import { fileURLToPath } from "node:url";
 
 const root = fileURLToPath(new URL("..", import.meta.url));
@@ -24,25 +22,11 @@ if (!isInstalled) {
     process.exit(1);
   }
   console.error("Installing dependencies (npm ci) ...");
-  install(["ci"], process.env);
-  if (existsSync(nodeBinary) && !process.features.require_module) {
-    // Before Node.js 20.19 and 22.12, npm silently leaves out the binaries of the linter, whose
-    // `engines` it does not meet. The clone's own Node.js meets them.
-    const PATH = `${dirname(fileURLToPath(nodeBinary))}${delimiter}${process.env.PATH}`;
-    install(["install", "--no-save", "--ignore-scripts"], { ...process.env, PATH });
-  }
-}
-
-function install(words, env) {
   // A clone takes its Node.js and the libraries of its web pages from the development dependencies.
   // The binary of esbuild is an optional one.
   const kinds = ["--include=dev", "--include=optional"];
   const options = [...kinds, "--no-audit", "--no-fund", "--loglevel=error"];
-  const result = spawnSync("npm", [...words, ...options], {
-    cwd: root,
-    env,
-    stdio: ["ignore", 2, 2],
-  });
+  const result = spawnSync("npm", ["ci", ...options], { cwd: root, stdio: ["ignore", 2, 2] });
   if (result.status !== 0) {
     console.error(
       "npm ci failed: flotilla cannot run without its dependencies. Check the network and run npm ci again.",

@@ -18,12 +18,10 @@ rmSync(join(folder, "dist/storage"), { recursive: true, force: true });
 // `compile` may have installed esbuild only a moment ago.
 const { addCommonJs } = await import("./lib/commonjs.mjs");
 await addCommonJs(join(folder, "dist"));
-const { version, license, repository, type, main, types, typesVersions, exports } = JSON.parse(
-  read("package.json"),
-);
+const { version, license, repository, engines, type, main, types, typesVersions, exports } =
+  JSON.parse(read("package.json"));
 const entries = { main, types, typesVersions, exports, sideEffects: false };
 const description = "The client for Flotilla, a replicated key-value store.";
-const engines = { node: ">=20" };
 const manifest = { name, version, description, license, repository, type, ...entries, engines };
 writeFileSync(join(folder, "package.json"), `${JSON.stringify(manifest, null, 2)}\n`);
 const docs = readdirSync(join(root, "docs"), { recursive: true })

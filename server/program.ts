@@ -35,7 +35,7 @@ import type * as Supervised from "./node/process/supervised.ts";
 import type { NodeProcess, NodeControls } from "./node-process.ts";
 import type { Log } from "./base/runtime/log.ts";
 import { memoryLimit } from "./base/runtime/machine-limits.ts";
-import { systemTimers } from "./base/runtime/timers.ts";
+import { soon, systemTimers } from "./base/runtime/timers.ts";
 
 /**
  * Handles SIGTERM and SIGINT. Without a handler, process 1 of a container would ignore them. A node
@@ -339,7 +339,8 @@ class Program {
     this.#isEnding = true;
     onSignal = (signal) => this.#log.info({ signal }, "already stopping");
     const told = this.#manager.stopping(this.#settings.shutdownTimeoutMs + 2 * stopGraceMs);
-    void Promise.all([stopped, told]).then(() => exitProcess(code, this.#isClosed));
+    // Until its turn is over, Node.js lists the request that has ended the wait as still running.
+    void Promise.all([stopped, told]).then(() => soon(() => exitProcess(code, this.#isClosed)));
   }
 
   /** Stops the node in order. Ends the process with an error if that fails or takes too long. */

@@ -29,7 +29,6 @@ const warnings = {
     "server/node/replicas/row-scrub.ts": 2,
   },
   "a setting has no effect, and the one that applies gives right results": {
-    "client/cli/programs.ts": 1,
     "client/cli/standby/replicator-process.ts": 3,
     "server/base/tracing/tracing-settings.ts": 1,
     "server/node/membership/ignored-settings.ts": 1,

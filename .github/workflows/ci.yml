@@ -28,7 +28,7 @@ jobs:
     # .ci/run needs Debian and root. The full run mounts disks and starts a container engine, whose
     # files must be on a volume.
     container:
-      image: node:24-bookworm
+      image: node:26-bookworm
       options: --privileged --init
       volumes: [/tmp]
     steps:
@@ -55,7 +55,7 @@ jobs:
       - uses: actions/checkout@v5
         with: { fetch-depth: 0, persist-credentials: false }
       - uses: actions/setup-node@v5
-        with: { node-version: 24 }
+        with: { node-version: 26 }
       - uses: mamba-org/setup-micromamba@v2
         with: { init-shell: none }
       - id: release
@@ -121,7 +121,7 @@ jobs:
       - uses: actions/download-artifact@v5
         with: { name: release }
       - uses: actions/setup-node@v5
-        with: { node-version: 24 }
+        with: { node-version: 26 }
       - name: Publish to npm
         run: |
           version=${GITHUB_REF_NAME#v}

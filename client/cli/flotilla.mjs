@@ -1,24 +1,19 @@
 #!/usr/bin/env node
 // Starts the command. In a clone of the repository it runs from the sources, in a package from the
-// compiled files. This file is plain JavaScript, because it must also run on older versions of
-// Node.js.
+// compiled files. This file is plain JavaScript, because Node.js strips no types in a package.
 import { existsSync, lstatSync, mkdirSync, readdirSync, readlinkSync } from "node:fs";
-import * as nodeModule from "node:module";
+import { enableCompileCache } from "node:module";
 import { tmpdir } from "node:os";
-import { fileURLToPath } from "node:url";
 
 const sources = new URL("./main.ts", import.meta.url);
 const compiled = new URL("../../dist/client/cli/main.js", import.meta.url);
-const ownNode = fileURLToPath(new URL("../../node_modules/.bin/node", import.meta.url));
-const isRelaunched = process.env.FLOTILLA_LAUNCHER_PID !== undefined;
+const ownNode = new URL("../../node_modules/.bin/node", import.meta.url);
 const words = process.argv.slice(2);
 const given = givenDescriptors();
 /** Whether the command is a node or a replicator, which SIGHUP must not end. */
 const isDaemon =
   words[0] === "start" ||
   (words.includes("restore") && words.includes("--follow") && !words.includes("--"));
-
-const noDependencies = "flotilla needs its dependencies: run npm ci --ignore-scripts=false";
 
 function refuse(reason) {
   console.error(reason);
@@ -47,51 +42,6 @@ function givenDescriptors() {
   }
 }
 
-/** Returns the descriptors that arguments and variables name, by paths such as /dev/fd/3. */
-function namedDescriptors() {
-  const texts = [...words, ...Object.values(process.env)].join("\n");
-  return [...texts.matchAll(/\/dev\/fd\/(\d+)/g)]
-    .filter(([path]) => existsSync(path))
-    .map(([, number]) => Number(number));
-}
-
-/** Returns the `stdio` that gives a child the descriptors of the caller. */
-function descriptorsToPass() {
-  const passed = [0, 1, 2, ...(given ?? namedDescriptors())];
-  return Array.from({ length: Math.max(...passed) + 1 }, (_, descriptor) =>
-    passed.includes(descriptor) ? descriptor : "ignore",
-  );
-}
-
-/** Runs the command in a child process, passes signals to it, and ends as it does. */
-async function relaunch() {
-  const { spawn } = await import("node:child_process");
-  const env = { ...process.env, FLOTILLA_LAUNCHER_PID: String(process.pid) };
-  const child = spawn(ownNode, process.argv.slice(1), { stdio: descriptorsToPass(), env });
-  const pass = (signal) => child.kill(signal);
-  ["SIGINT", "SIGTERM", "SIGHUP", "SIGQUIT"].forEach((signal) => process.on(signal, pass));
-  child.on("exit", (code, signal) => {
-    process.exitCode = code ?? 1;
-    if (signal !== null) {
-      process.off(signal, pass).kill(process.pid, signal);
-    }
-  });
-}
-
-/** Ends this process when the process of `relaunch` is gone, which cannot pass on SIGKILL. */
-function followLauncher() {
-  const launcher = process.env.FLOTILLA_LAUNCHER_PID;
-  delete process.env.FLOTILLA_LAUNCHER_PID;
-  if (launcher !== undefined) {
-    const timer = setInterval(() => {
-      if (String(process.ppid) !== launcher) {
-        clearInterval(timer);
-        process.kill(process.pid, isDaemon ? "SIGTERM" : "SIGHUP");
-      }
-    }, 100).unref();
-  }
-}
-
 /**
  * Keeps compiled code for later starts, in a folder to which no other user can write. A node makes
  * the same check in server/launcher/folders.mjs.
@@ -107,7 +57,7 @@ function enableCache() {
     mkdirSync(folder, { recursive: true, mode: 0o700 });
     const { uid, mode } = lstatSync(folder);
     if (user === undefined || (uid === user && (mode & 0o077) === 0)) {
-      nodeModule.enableCompileCache?.(`${folder}/command`);
+      enableCompileCache(`${folder}/command`);
     }
   } catch {
     // The command works without the cache, too.
@@ -117,10 +67,14 @@ function enableCache() {
 if (isDaemon) {
   process.on("SIGHUP", () => {});
 }
-followLauncher();
 // For descriptors.ts. Packages hold this file by itself, so it cannot import that one.
 globalThis[Symbol.for("flotilla.descriptors")] = given;
-if (!existsSync(sources) && !existsSync(compiled)) {
+if (Number.parseInt(process.versions.node, 10) < 26) {
+  refuse(
+    `flotilla needs Node.js 26 or newer, and this is ${process.version}. ` +
+      "Upgrade Node.js, or put this before the command: npx --package node@26 --",
+  );
+} else if (!existsSync(sources) && !existsSync(compiled)) {
   refuse("flotilla was installed without its build script: allow it, or install a tarball");
 } else if (!existsSync(sources)) {
   enableCache();
@@ -131,13 +85,8 @@ if (!existsSync(sources) && !existsSync(compiled)) {
     if (error?.code !== "ERR_MODULE_NOT_FOUND" || existsSync(ownNode)) {
       throw error;
     }
-    refuse(noDependencies);
+    refuse("flotilla needs its dependencies: run npm ci --ignore-scripts=false");
   });
-} else if (isRelaunched) {
-  refuse("in a clone, Node.js must strip types: remove the option against it from NODE_OPTIONS");
-} else if (existsSync(ownNode)) {
-  // This version of Node.js cannot run the sources. Use the version that the repository installs.
-  await relaunch();
 } else {
-  refuse(noDependencies);
+  refuse("in a clone, Node.js must strip types: remove the option against it from NODE_OPTIONS");
 }

@@ -1,6 +1,6 @@
 /** Variables that the command and the clients read, or set for the programs that they run. */
 export const clientVariables: readonly string[] = `ENDPOINTS OUTPUT TIMEOUT CONTEXT CONTEXTS TOKEN
-  CA CERT KEY COMMAND LOCK LOCK_TOKEN LOCK_RUNS JOB JOB64 ATTEMPT RETRY_FILE LAUNCHER_PID`
+  CA CERT KEY COMMAND LOCK LOCK_TOKEN LOCK_RUNS JOB JOB64 ATTEMPT RETRY_FILE`
   .split(/\s+/)
   .map((end) => `FLOTILLA_${end}`);
 

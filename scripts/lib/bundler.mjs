@@ -68,7 +68,7 @@ async function script(entry, firstLine, plugins) {
     metafile: true,
     bundle: true,
     platform: "node",
-    target: "node22.18",
+    target: "node26",
     // A script with kept code cannot call `import`.
     supported: { "dynamic-import": false },
     define: { "import.meta.main": "false" },

@@ -23,7 +23,7 @@ const mainFile = fileURLToPath(new URL(`../../server/main.${suffix}`, import.met
  * - With large memory pages for its code, Node.js is faster, because the processor needs fewer
  *   steps to find the code in memory. Systems without this feature ignore the option.
  */
-export const nodeFlags: readonly string[] = ["--max-semi-space-size=16", "--use-largepages=silent"];
+export const nodeFlags: readonly string[] = ["--max-semi-space-size=16"];
 
 /** Settings of a local cluster. */
 export interface LocalClusterOptions {

@@ -204,12 +204,10 @@ export class DiskSpace {
 export async function measureSpace(path: string): Promise<DiskSize> {
   const unlimited = { sizeBytes: Infinity, freeBytes: Infinity };
   try {
-    const { bsize, frsize, blocks, bavail } = await statfs(path);
-    // Blocks are counted in `frsize`. Older versions of Node.js have only `bsize`, the preferred
-    // size of a write, which is larger on some file systems.
-    const blockBytes = frsize > 0 ? frsize : bsize;
-    const sizeBytes = blocks * blockBytes;
-    return sizeBytes > 0 ? { sizeBytes, freeBytes: bavail * blockBytes } : unlimited;
+    // Blocks are counted in `frsize`. `bsize`, the preferred size of a write, can be larger.
+    const { frsize, blocks, bavail } = await statfs(path);
+    const sizeBytes = blocks * frsize;
+    return sizeBytes > 0 ? { sizeBytes, freeBytes: bavail * frsize } : unlimited;
   } catch (error) {
     const code = codeOf(error);
     if (code === "ENOSYS" || code === "ENOTSUP") {

@@ -13,8 +13,8 @@ test(
   async (context) => {
     const { urls, directory } = await startCluster(context, { nodes: 1 });
     const env = { ...process.env, ...environmentIn(directory), FLOTILLA_ENDPOINTS: urls.join() };
-    const shell = (line: string, flags = "") => {
-      const script = `flotilla() { "$0" ${flags} '${launcher}' "$@"; }; ${line}`;
+    const shell = (line: string) => {
+      const script = `flotilla() { "$0" '${launcher}' "$@"; }; ${line}`;
       return run("bash", ["-c", script, process.execPath], {
         env,
         cwd: directory,
@@ -35,11 +35,7 @@ test(
       "flotilla start --print-config --audit-log=/dev/fd/6",
       "FLOTILLA_AUDIT_LOG=/dev/fd/6 flotilla start --print-config",
     ];
-    const answers = await Promise.all([
-      ...lines.map((line) => shell(line)),
-      // The launcher starts the command again, as it does on Node.js 20.
-      shell(lines[0], "--no-experimental-strip-types"),
-    ]);
+    const answers = await Promise.all(lines.map((line) => shell(line)));
     for (const { code, stderr } of answers) {
       assert.equal(code, 1, stderr);
       assert.match(stderr, /descriptor [56] was not opened/);

@@ -52,9 +52,9 @@ async function setUp(context: TestContext) {
     stops.push(launched.kill);
     return launched;
   };
-  const start = (words: string, script: string, nodeOptions: readonly string[] = []) =>
+  const start = (words: string, script: string) =>
     launch(process.execPath, [
-      ...[...nodeOptions, launcher, ...words.split(" ")],
+      ...[launcher, ...words.split(" ")],
       ...["--grace", "200ms", "--", "sh", "-c", script],
     ]);
   const children = async () => {
@@ -109,17 +109,6 @@ describe("No process of a command outlives its lock", { skip, concurrency: 2 }, 
     assert.deepEqual(running(pids), []);
     assert.match(command.stderr, /watchdog process was killed/);
   });
-
-  for (const signal of ["SIGTERM", "SIGKILL"] as const) {
-    test(`after ${signal} for the launcher of an old Node.js`, async (context) => {
-      const { client, start, children } = await setUp(context);
-      const { child } = start("lock L --ttl 1h", stubborn, ["--no-experimental-strip-types"]);
-      const pids = await children();
-      child.kill(signal);
-      await using _next = await client.lock("L", { wait: "60s" });
-      assert.deepEqual(running(pids), []);
-    });
-  }
 
   test("while flotilla is stopped", async (context) => {
     const { start, children } = await setUp(context);

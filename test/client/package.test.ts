@@ -5,15 +5,7 @@ import { test } from "node:test";
 import { startServer } from "../server/support.ts";
 import { limits } from "../support/limits.ts";
 import { deadLinks } from "../support/links.ts";
-import {
-  emptyProject,
-  nodeOfVersion,
-  npm,
-  root,
-  shellWith,
-  timeoutMs,
-  triesAll,
-} from "../support/packages.ts";
+import { emptyProject, npm, root, shellWith, timeoutMs } from "../support/packages.ts";
 import { runWell } from "../support/run.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import { examplesOf, moduleOf } from "./examples.ts";
@@ -86,24 +78,19 @@ test("The package with the client alone", async (context) => {
   });
 
   const text = await readFile(readme, "utf8");
-  const versions = /runs in Node\.js ([\d, and]+)/.exec(text)?.[1]?.match(/\d+/g) ?? [];
-  assert.ok(versions.length > 0, "the README names versions of Node.js");
   const recipes = text.slice(text.indexOf("## Recipes"));
   assert.doesNotMatch(recipes, /^```ts/m, "recipes must run without a compiler");
-  for (const version of triesAll ? versions : versions.slice(0, 1)) {
-    await context.test(`installs, and runs its examples on Node.js ${version}`, async () => {
-      const node = await nodeOfVersion(Number(version), folder);
-      // With this flag, npm fails where it would warn about engines.
-      const install = ["install", "--engine-strict", "--no-audit", join(folder, packed.trim())];
-      const cwd = await emptyProject(join(folder, `project-${version}`));
-      await runWell("npm", install, { cwd, env: shellWith(node), timeoutMs });
-      await runExamples(project, node);
-    });
-  }
+  await context.test("installs, and runs its examples", async () => {
+    // With this flag, npm fails where it would warn about engines.
+    const install = ["install", "--engine-strict", "--no-audit", join(folder, packed.trim())];
+    const cwd = await emptyProject(join(folder, "strict-project"));
+    await runWell("npm", install, { cwd, env: shellWith(), timeoutMs });
+    await runExamples(project);
+  });
 });
 
 /** Runs JavaScript as the page shows it, and TypeScript as the compiler has written it. */
-async function runExamples(project: string, node: string): Promise<void> {
+async function runExamples(project: string): Promise<void> {
   const server = await startServer();
   try {
     const { url } = await server.listen();
@@ -116,7 +103,7 @@ async function runExamples(project: string, node: string): Promise<void> {
           : await readFile(join(project, "out", `line-${line}.js`), "utf8");
       const file = join(project, `line-${line}.mjs`);
       await writeFile(file, code.replaceAll("URL_OF_NODE", url));
-      printed.push(await runWell(node, [file], { timeoutMs: limits.settleMs }));
+      printed.push(await runWell(process.execPath, [file], { timeoutMs: limits.settleMs }));
     }
     assert.match(printed[0] ?? "", /^hello \d+\n$/);
   } finally {

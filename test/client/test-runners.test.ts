@@ -46,8 +46,3 @@ test("a failed lookup keeps its error of another realm, with all reasons", async
   await using client = new Flotilla({ endpoints: ["http://localhost:1"] });
   await assert.rejects(client.get("key", { timeout: 200 }), { message: /reached: one, two/ });
 });
-
-test("a version of Node.js that is too old is named as the cause", (context) => {
-  replace(context, process, "getBuiltinModule", undefined);
-  assert.throws(() => new Flotilla({ endpoints: ["http://localhost:1"] }), /Node.js 20.16/);
-});

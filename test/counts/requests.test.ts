@@ -15,7 +15,7 @@ const { bytes, make } = await import("../support/shard-harness.ts");
 const file = new URL("expected.json", import.meta.url);
 const expected: Record<string, Record<string, number>> = JSON.parse(readFileSync(file, "utf8"));
 const value = "x".repeat(256);
-const skip = !process.version.startsWith("v24.") && "the counts are those of Node 24";
+const skip = !process.version.startsWith("v26.") && "the counts are those of Node 26";
 
 /**
  * Compares the counts for each request with the expected ones. Each is the lowest of three rounds,

@@ -54,7 +54,8 @@ test("Flotilla works outside of its repository", { timeout: 8 * limits.jobMs }, 
       await tryBundle(inner, global, join(prefix, "lib/node_modules/flotilla"), folder);
       await symlink(join(prefix, "lib/node_modules"), join(cwd, "node_modules"));
       await tryTesting(inner, global);
-      await tryOldNode({ ...global, env: shellWith(await nodeOfVersion(20, folder)) }, url);
+      await tryCommands(global, url);
+      await tryOldNode({ ...global, env: shellWith(await nodeOfVersion(24, folder)) });
     });
     if (triesAll) {
       await context.test(`from ${what}, in a project`, async (inner) => {
@@ -208,7 +209,7 @@ async function tryBundle(
     const precompile = [join(root, "scripts/precompile.mjs"), installed];
     await runWell(process.execPath, precompile, { timeoutMs: limits.jobMs });
     assert.equal(await filesLeftBy(process.execPath), 0);
-    assert.equal(await filesLeftBy(await nodeOfVersion("22.18", folder)), 1);
+    assert.equal(await filesLeftBy(await nodeOfVersion("26.10", folder)), 1);
   } finally {
     await chmod(installed, 0o755);
   }
@@ -267,8 +268,7 @@ async function tryTesting(context: TestContext, { cwd, env }: Installation): Pro
   assert.deepEqual(await readdir(cwd), before);
 }
 
-/** On Node.js 20, the client and the command work, and the other programs say what they need. */
-async function tryOldNode(flotilla: Installation, url: string): Promise<void> {
+async function tryCommands(flotilla: Installation, url: string): Promise<void> {
   const { command, cwd } = flotilla;
   const connected = { ...flotilla, env: { ...flotilla.env, FLOTILLA_ENDPOINTS: url } };
   await tryImport(flotilla, url);
@@ -278,11 +278,11 @@ async function tryOldNode(flotilla: Installation, url: string): Promise<void> {
   await invoke(connected, "backup", "backup");
   assert.match(await invoke(connected, "verify", "backup"), /complete and intact/);
   assert.match(await invoke(connected, "lock", "l", "--", command, "get", "greeting"), /^hello/);
-  const { code, stderr } = await run(command, ["dev"], {
-    cwd,
-    env: flotilla.env,
-    timeoutMs: limits.jobMs,
-  });
+}
+
+/** On an older Node.js, the command says what it needs. */
+async function tryOldNode({ command, cwd, env }: Installation): Promise<void> {
+  const { code, stderr } = await run(command, ["dev"], { cwd, env, timeoutMs: limits.jobMs });
   assert.equal(code, 1);
-  assert.match(stderr, /needs Node\.js 22.* this is v20\..*npx --package node@24/);
+  assert.match(stderr, /needs Node\.js 26.* this is v24\..*npx --package node@26/);
 }

@@ -17,7 +17,7 @@ export const tags = {
   missing: "kubernetes-missing",
 };
 
-const baseImage = "node:24-bookworm-slim";
+const baseImage = "node:26-bookworm-slim";
 const docker = existsSync("/usr/bin/docker") ? "/usr/bin/docker" : "docker";
 const options = { cwd: root, timeoutMs: 5 * limits.jobMs };
 

@@ -16,7 +16,7 @@ import { root } from "../tiers.ts";
 
 const debian = [
   "--variant=minbase",
-  "--include=systemd,systemd-sysv,dbus,libjemalloc2,sudo,openssl,procps,logrotate",
+  "--include=systemd,systemd-sysv,dbus,libatomic1,libjemalloc2,sudo,openssl,procps,logrotate",
   "bookworm",
 ];
 

@@ -3,7 +3,7 @@ import { execFileSync, spawnSync } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { stripTypeScriptTypes } from "node:module";
 import { test } from "node:test";
-import { engineFlags, heapGrowth } from "../../server/base/runtime/engine.ts";
+import { heapGrowth } from "../../server/base/runtime/engine.ts";
 
 /** Address of the module for programs that run in a process of their own. */
 const engine = import.meta.resolve("../../server/base/runtime/engine.ts");
@@ -48,35 +48,12 @@ test("an option on the command line of Node.js keeps its value", () => {
   assert.equal(tagWith("--nomaglev"), tagWith("--no-maglev"));
 });
 
-/**
- * Options that `node --v8-options` lists in Node 22, 24 and 26. Look at the oldest and the newest
- * supported version before you add one.
- */
-const knownEverywhere = [
-  "allocation-site-pretenuring",
-  "concurrent-turbofan-max-threads",
-  "heap-growing-percent",
-  "invocation-count-for-maglev",
-  "invocation-count-for-turbofan",
-  "maglev",
-];
-
-test("other versions of Node get only V8 options that every supported version knows", () => {
-  for (const major of [22, 23, 25, 26]) {
-    const names = engineFlags(major).map((flag) => flag.replace(/^--(no-)?|=.*$/g, ""));
-    const unknown = names.filter((name) => !knownEverywhere.includes(name));
-    assert.deepEqual(unknown, [], `Node ${major}`);
-  }
-});
-
 test("a heap may grow less when it nears half of the memory budget", () => {
   const growths = [50, 200, 300, 400, 900].map((used) => heapGrowth(used, 1000));
   assert.deepEqual(growths, [120, 120, 60, 20, 20]);
 });
 
-const skip = Number.parseInt(process.versions.node, 10) < 24 && "this Node does not name threads";
-
-test("V8's background threads have a lower priority than the main thread", { skip }, () => {
+test("V8's background threads have a lower priority than the main thread", () => {
   const program = `
     import { readdirSync, readFileSync } from "node:fs";
     import { getPriority } from "node:os";

@@ -13,7 +13,7 @@ export const root = fileURLToPath(new URL("../..", import.meta.url));
  */
 export const timeoutMs = 3 * limits.jobMs;
 
-/** Whether to try every way of installing, and every version of Node.js. */
+/** Whether to try every way of installing. */
 export const triesAll = process.env["FLOTILLA_TEST_INSTALLS"] === "all";
 
 /** Variables by which npm, the test runner and the user's settings would reach into a test. */

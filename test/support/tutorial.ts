@@ -125,8 +125,8 @@ class Reader {
   #here(text: string): string {
     return text
       .replaceAll(/localhost:808([123])/g, (_, node: string) => this.#hosts[Number(node) - 1] ?? "")
-      .replace("npx flotilla", `npx node '${launcher}'`)
-      .replace("npx node", `'${process.execPath}'`);
+      .replace("npx flotilla", `'${process.execPath}' '${launcher}'`)
+      .replace(/^node /, `'${process.execPath}' `);
   }
 }
 

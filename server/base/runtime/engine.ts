@@ -16,45 +16,28 @@ let growth = growthMax;
  */
 const maglevFirst = ["--invocation-count-for-maglev=100", "--invocation-count-for-turbofan=10000"];
 
-/** Node 22 has no reliable Maglev. Code that runs once per turn would stay slow for minutes. */
-const turbofanEarly = ["--no-maglev", "--invocation-count-for-turbofan=500"];
-
-/** Options that only Node 24 is known to have. */
-const flagsOfNode24 = [
-  // Shrinking the heap of an idle process discards optimized code. The next load would run at a
-  // fifth of the speed for two seconds.
-  "--no-memory-reducer-favors-memory",
-  // V8 frees young buffers when they reach twice this size. By default, they would first cause a
-  // full collection.
-  "--scavenger-max-new-space-capacity-mb=4",
-];
-
 /**
- * Returns the V8 options of a node for a major version of Node. V8 prints an error for an option
- * that it does not know. The gains were measured in alternating rounds on two cores.
+ * The V8 options of a node. V8 prints an error for an option that it does not know. The gains were
+ * measured in alternating rounds on two cores.
  *
- * Two more options must be on the command line, because they take effect before any code runs.
- * `--max-semi-space-size=16` saves about 100 MB; with 8, a node is no faster and hardly smaller.
- * `--use-largepages` makes a node about a tenth faster. Node 26 ignores it, and is no faster.
+ * `--max-semi-space-size=16` must be on the command line, because it takes effect before any code
+ * runs. It saves about 100 MB; with 8, a node is no faster and hardly smaller.
  *
  * Do not add `--external-memory-accounted-in-global-limit`. It halves the number of full
  * collections, but the buffers of large answers then pile up beyond the memory budget.
  */
-export function engineFlags(nodeMajor: number): readonly string[] {
-  return [
-    // Keeps the peak of memory predictable: by default, V8 lets the heap grow more on a busy
-    // machine. A collection every half second would cost a sixth of the writes.
-    `--heap-growing-percent=${growthMax}`,
-    ...(nodeMajor >= 24 ? maglevFirst : turbofanEarly),
-    // Four compiler threads compete with the requests after a start. Gain: a p99 of 210 to 237 ms
-    // instead of 238 to 344 ms during large transactions.
-    "--concurrent-turbofan-max-threads=1",
-    // After a burst, V8 would allocate the objects of every request in the old generation, where
-    // they keep younger objects alive. Gain: 12 % more writes.
-    "--no-allocation-site-pretenuring",
-    ...(nodeMajor === 24 ? flagsOfNode24 : []),
-  ];
-}
+const engineFlags = [
+  // Keeps the peak of memory predictable: by default, V8 lets the heap grow more on a busy
+  // machine. A collection every half second would cost a sixth of the writes.
+  `--heap-growing-percent=${growthMax}`,
+  ...maglevFirst,
+  // Four compiler threads compete with the requests after a start. Gain: a p99 of 210 to 237 ms
+  // instead of 238 to 344 ms during large transactions.
+  "--concurrent-turbofan-max-threads=1",
+  // After a burst, V8 would allocate the objects of every request in the old generation, where
+  // they keep younger objects alive. Gain: 12 % more writes.
+  "--no-allocation-site-pretenuring",
+];
 
 /**
  * Number of libuv's threads. LevelDB syncs and reads on them, and with libuv's default of four,
@@ -82,7 +65,7 @@ const builtins = "assert cluster crypto dns http http2 https perf_hooks worker_t
  */
 export function tuneEngine(): void {
   builtins.split(" ").forEach((name) => process.getBuiltinModule(name));
-  engineFlags(Number.parseInt(process.versions.node, 10)).forEach(setUnlessGiven);
+  engineFlags.forEach(setUnlessGiven);
   process.env["UV_THREADPOOL_SIZE"] ??= threads;
   lowerBackgroundPriority();
 }
@@ -121,7 +104,7 @@ export function fitHeapInto(budgetBytes: number): void {
 /**
  * Lets the main thread run before the threads on which V8 collects garbage and compiles code. On a
  * busy machine, requests would otherwise wait for them: on one core, the p99 of writes is 25
- * instead of 40 ms. This needs Linux, and Node 24 or later, which names these threads.
+ * instead of 40 ms. This needs Linux, which names these threads.
  */
 function lowerBackgroundPriority(): void {
   try {

@@ -22,8 +22,6 @@ const caSetting = "NODE_EXTRA_CA_CERTS";
  */
 export async function createS3Client(onOutage = (_line: string): void => {}): Promise<S3Client> {
   const { env } = process;
-  // On Node.js 20, the library would print a notice about its own future releases.
-  env["AWS_SDK_JS_NODE_VERSION_SUPPORT_WARNING_DISABLED"] ??= "true";
   const defaults = new S3Client({}).config;
   const region =
     env["AWS_REGION"] ||

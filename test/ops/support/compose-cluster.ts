@@ -7,7 +7,7 @@ import { run, runWell } from "../../support/run.ts";
 
 const root = fileURLToPath(new URL("../../../", import.meta.url));
 const engineScript = `${root}scripts/container-engine.sh`;
-const baseImage = "node:24-bookworm-slim";
+const baseImage = "node:26-bookworm-slim";
 const image = "flotilla:test";
 
 /** The first use installs the engine, and builds the base image. */

@@ -25,12 +25,10 @@ export function whyNoProxy(name: ProxyName): Promise<string | null> {
 export async function shippedConfig(name: ProxyName, ports: readonly number[]): Promise<string> {
   const file = name === "nginx" ? "nginx.conf" : "haproxy.cfg";
   const text = await readFile(new URL(`../../../deploy/proxies/${file}`, import.meta.url), "utf8");
-  return (
-    text
-      .replace(/:808([123])\b/g, (_all, node: string) => `:${ports[Number(node) - 1]}`)
-      // A stall of the machine must not take all nodes out of HAProxy's rotation.
-      .replace("option httpchk", "timeout check 1m\n    $&")
-  );
+  return text
+    .replace(/:808([123])\b/g, (_all, node: string) => `:${ports[Number(node) - 1]}`)
+    // A stall of the machine must not take all nodes out of HAProxy's rotation.
+    .replace("option httpchk", "timeout check 1m\n    $&");
 }
 
 /**
