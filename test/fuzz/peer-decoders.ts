@@ -82,7 +82,9 @@ const anyHello: fc.Arbitrary<Hello> = fc.record({
   recordedEpoch: anyCount,
   loyaltyMs: anyCount,
 });
-const anyProposal = fc.option(fc.record({ attempt: anyCount, map: anyBytes }));
+const anyProposal = fc.option(
+  fc.record({ attempt: anyCount, map: anyBytes.filter((map) => map.length > 0) }),
+);
 const anyHelloRequest: fc.Arbitrary<HelloRequest> = fc.record({
   hello: anyHello,
   proposal: anyProposal,

@@ -142,8 +142,10 @@ export async function runKeyvCases(
   await context.test("the node removes what expires, whatever the time to live", async () => {
     const prefix = fresh();
     const keyv = open(prefix);
-    for (const ttl of [0.2, 1, 20.5, 0, 60_000.5, 3e11, 4e11, Infinity]) {
-      assert.equal(await keyv.set(`t${ttl}`, 1, ttl), true, `${ttl} ms`);
+    // The time 0 means forever in Keyv 5, and at once in Keyv 6.
+    const forever = version === 5 ? 0 : undefined;
+    for (const ttl of [0.2, 1, 20.5, forever, 60_000.5, 3e11, 4e11, Infinity]) {
+      assert.equal(await keyv.set(`t${ttl ?? 0}`, 1, ttl), true, `${ttl} ms`);
     }
     const left = await eventually("three keys have expired", limits.stepMs, async () => {
       const entries = await collect(client.list({ prefix }));
