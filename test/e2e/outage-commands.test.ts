@@ -105,14 +105,18 @@ for (const [what, fault, options] of faults) {
         lines.map((words) => ({ need: need as CommandNeed, line: `${name} ${words}`.trim() })),
       ),
     );
-    const tasksOf = (isChange: boolean) =>
+    // A node takes one backup at a time.
+    const kindOf = ({ need, line }: (typeof cases)[number]) =>
+      /^backup |--snapshot/.test(line) ? "backup" : need === "change" ? need : "other";
+    const tasksOf = (kind: string) =>
       cases
-        .filter(({ need }) => (need === "change") === isChange)
+        .filter((each) => kindOf(each) === kind)
         .map(({ need, line }) => [line, () => judge(context, scene, need, line)] as const);
     const complaints = [
-      ...(await complaintsOf(tasksOf(false), 4)),
+      ...(await complaintsOf(tasksOf("other"), 4)),
+      ...(await complaintsOf(tasksOf("backup"), 1)),
       // Without shard 0, no change can disturb another.
-      ...(await complaintsOf(tasksOf(true), fault.kind === "meta" ? 4 : 1)),
+      ...(await complaintsOf(tasksOf("change"), fault.kind === "meta" ? 4 : 1)),
     ];
     assert.deepEqual(complaints, []);
     const startedMs = performance.now();
