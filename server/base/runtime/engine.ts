@@ -31,12 +31,19 @@ const engineFlags = [
   // machine. A collection every half second would cost a sixth of the writes.
   `--heap-growing-percent=${growthMax}`,
   ...maglevFirst,
+  // Most code stays with Maglev, so it should inline more than it does by default.
+  "--max-maglev-inlined-bytecode-size=460",
+  "--min-maglev-inlining-frequency=0.1",
   // Four compiler threads compete with the requests after a start. Gain: a p99 of 210 to 237 ms
   // instead of 238 to 344 ms during large transactions.
   "--concurrent-turbofan-max-threads=1",
   // After a burst, V8 would allocate the objects of every request in the old generation, where
   // they keep younger objects alive. Gain: 12 % more writes.
   "--no-allocation-site-pretenuring",
+  // Shrinking the heap of an idle process discards optimized code, so it waits five minutes.
+  // Gain: bursts of writes between pauses take a fifth less processor time.
+  "--memory-reducer-delay-ms=300000",
+  "--gc-memory-reducer-start-delay-ms=300000",
 ];
 
 /**
