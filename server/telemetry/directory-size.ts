@@ -28,9 +28,14 @@ export class DirectorySize {
     return bytes;
   }
 
-  async #sizeOfFolder(folder: string, tables: Map<string, number>): Promise<number> {
+  async #sizeOfFolder(
+    folder: string,
+    tables: Map<string, number>,
+    counted?: ReadonlySet<number>,
+  ): Promise<number> {
     let bytes = 0;
-    for (const entry of await readdir(folder, { withFileTypes: true })) {
+    const entries = await readdir(folder, { withFileTypes: true });
+    for (const entry of entries.filter(({ name }) => counted?.has(Number(name)) !== true)) {
       const path = folder + sep + entry.name;
       const known = this.#tables.get(path);
       if (known !== undefined) {
@@ -42,12 +47,13 @@ export class DirectorySize {
         if (found !== null && path.endsWith(".ldb") && Date.now() - found.mtimeMs > settledMs) {
           tables.set(path, 512 * found.blocks);
         }
-      } else if (
-        entry.isDirectory() &&
-        entry.name !== processesFolder &&
-        entry.name !== heldFolder
-      ) {
-        bytes += await this.#sizeOfFolder(path, tables).catch(() => 0);
+      } else if (entry.isDirectory() && entry.name !== processesFolder) {
+        // A second link takes space only if a scan keeps a table that LevelDB has deleted.
+        const originals = entry.name === heldFolder ? entries : [];
+        const numbers = new Set(
+          originals.map(({ name }) => Number.parseInt(name, 10)).filter(Number.isInteger),
+        );
+        bytes += await this.#sizeOfFolder(path, tables, numbers).catch(() => 0);
       }
     }
     return bytes;

@@ -6,7 +6,7 @@ import type { Database, Databases } from "../disk/database.ts";
 import { storeFailure } from "../disk/failure.ts";
 import type { LevelDatabase } from "../disk/level-database.ts";
 import type { StoreDamage } from "../leveldb/store-damage.ts";
-import type { TableVerifier } from "../leveldb/table-verifier.ts";
+import type { TableReader } from "../leveldb/table-reader.ts";
 import { PayloadFolder } from "../payloads/payload-folder.ts";
 import type { PayloadStore } from "../payloads/payload-store.ts";
 import type { DataDirectoryOptions } from "./directory-options.ts";
@@ -60,7 +60,7 @@ export class DataDirectory {
   readonly watermarks: WatermarkFiles;
   readonly terms: TermsFile;
   readonly damage: StoreDamage;
-  readonly verifier: TableVerifier;
+  readonly reader: TableReader;
   readonly guard: FileGuard;
   readonly space: DiskSpace;
   readonly #path: string;
@@ -75,10 +75,10 @@ export class DataDirectory {
     payloads: PayloadStore,
     turnMarker: FileTurnMarker,
     { watermarks, terms }: Pick<DataDirectory, "watermarks" | "terms">,
-    { damage, verifier, guard }: Pick<DataDirectory, "damage" | "verifier" | "guard">,
+    { damage, reader, guard }: Pick<DataDirectory, "damage" | "reader" | "guard">,
     space: DiskSpace,
   ) {
-    this.verifier = verifier;
+    this.reader = reader;
     this.guard = guard;
     this.space = space;
     this.#path = path;
@@ -110,7 +110,7 @@ export class DataDirectory {
       await beginIdentity(options);
     }
     const sizes = databaseSizes(options, space);
-    const { state, verifier, damage } = await openState(options, sizes.state, found);
+    const { state, reader, damage } = await openState(options, sizes.state, found);
     let log: LevelDatabase | null = null;
     try {
       // Read the identity again, now that the store is locked. Another process may have written it.
@@ -154,7 +154,7 @@ export class DataDirectory {
       const past = { watermarks, terms: await TermsFile.open(path) };
       const { instanceId } = identity;
       const guard = await FileGuard.open({ path, instanceId, payloads: files, turnMarker, damage });
-      const checks = { damage, verifier, guard };
+      const checks = { damage, reader, guard };
       return new DataDirectory(path, identity, levels, payloads, turnMarker, past, checks, space);
     } catch (error) {
       await log?.close();

@@ -19,11 +19,10 @@ export interface DataDirectoryOptions {
   readonly writeBufferBytes?: number;
   /** Size to which the buffer of the state may grow instead, if the disk is large. */
   readonly stateBufferBytesMax?: number;
-  /** Block cache and open files of the state; see `LevelDatabaseOptions`. */
-  readonly cacheBytes?: number;
-  readonly openFilesMax?: number;
-  /** Memory for the copies of indexes and filters; see `TableVerifierOptions`. */
-  readonly verifierBytes?: number;
+  /** Number of tables of the state that may stay open. */
+  readonly openTablesMax?: number;
+  /** Memory for the copies of their indexes and filters; see `CopyLimits`. */
+  readonly indexBytesMax?: number;
   readonly payloadLimits?: PayloadLimits;
   /** Called when a directory of an older format has been converted for good. */
   readonly onConverted?: () => void;

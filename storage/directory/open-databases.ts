@@ -2,14 +2,14 @@ import { join } from "node:path";
 import { predates } from "../../cluster/feature-level.ts";
 import { NodeId } from "../../cluster/types.ts";
 import { instanceKey } from "../disk/keys.ts";
-import { LevelDatabase, type LevelDatabaseOptions } from "../disk/level-database.ts";
+import { LevelDatabase } from "../disk/level-database.ts";
 import { LostRanges } from "../disk/lost-ranges.ts";
 import { findCopiedDamage } from "../leveldb/held-tables.ts";
 import type { LiveTable } from "../leveldb/level-manifest.ts";
 import { mendSplitKeys } from "../leveldb/split-keys.ts";
 import { checkStore, setAsideIfDamaged } from "../leveldb/store-check.ts";
 import { StoreDamage, type StoreDamageOptions } from "../leveldb/store-damage.ts";
-import { TableVerifier } from "../leveldb/table-verifier.ts";
+import { TableReader } from "../leveldb/table-reader.ts";
 import { reinstateTables } from "../leveldb/table-salvage.ts";
 import type { DataDirectoryOptions } from "./directory-options.ts";
 import type { DiskSpace } from "./disk-space.ts";
@@ -17,18 +17,15 @@ import type { Identity, StoredIdentity } from "./identity-file.ts";
 import { loadPeers } from "./peers-file.ts";
 import { loadVoters } from "./voters-file.ts";
 
-/** The open database of the state, the verifier of its reads, and the damage of the directory. */
+/** The open database of the state, the reader of its reads, and the damage of the directory. */
 export interface OpenState {
   readonly state: LevelDatabase;
-  readonly verifier: TableVerifier;
+  readonly reader: TableReader;
   readonly damage: StoreDamage;
 }
 
-const defaultVerifierBytes = 8 * 1024 * 1024;
-/**
- * Files that the verifier may keep open. A process with few files lets LevelDB have 1,000 tables.
- */
-const verifierFiles = { few: 16, many: 256 };
+const defaultCopyBytes = 8 * 1024 * 1024;
+const defaultOpenTables = 16;
 
 /** Verifies and opens the database of the state. `identity` is null in a new directory. */
 export async function openState(
@@ -40,24 +37,22 @@ export async function openState(
   const returned = await reinstateTables(store);
   const damage = await openDamage(options, identity);
   await LevelDatabase.checkUnused(store);
-  const { openFilesMax = 1000 } = sizes;
-  const verifier = new TableVerifier({
+  const reader = new TableReader({
     store,
     damage,
-    copyBytesMax: options.verifierBytes ?? defaultVerifierBytes,
-    filesMax: openFilesMax > 1000 ? verifierFiles.many : verifierFiles.few,
+    copyBytesMax: options.indexBytesMax ?? defaultCopyBytes,
+    filesMax: options.openTablesMax ?? defaultOpenTables,
     onSplit: (key) => options.onSplit?.(key),
   });
   let state: LevelDatabase | null = null;
   try {
-    state = await openDatabase(options, { store, sizes, identity, damage, verifier, returned });
-    await verifier.attach();
+    state = await openDatabase(options, { store, sizes, identity, damage, reader, returned });
+    await reader.attach();
     damage.checkCurrent();
-    await state.markEnd();
-    return { state, verifier, damage };
+    return { state, reader, damage };
   } catch (error) {
     await state?.close();
-    await verifier.close();
+    await reader.close();
     throw error;
   }
 }
@@ -68,7 +63,7 @@ export interface ClosedDatabase {
   readonly sizes: DatabaseSizes;
   readonly identity: StoredIdentity | null;
   readonly damage: StoreDamage;
-  readonly verifier?: TableVerifier;
+  readonly reader?: TableReader;
   /** Tables that an earlier start had found damaged. */
   readonly returned?: readonly LiveTable[];
 }
@@ -79,20 +74,20 @@ export interface ClosedDatabase {
  */
 export async function openDatabase(
   { progress, onMended }: DataDirectoryOptions,
-  { store, sizes, identity, damage, verifier, returned = [] }: ClosedDatabase,
+  { store, sizes, identity, damage, reader, returned = [] }: ClosedDatabase,
 ): Promise<LevelDatabase> {
   const isNew = identity?.isComplete !== true;
   const open = (): Promise<LevelDatabase> =>
     LevelDatabase.open(store, {
       ...sizes,
-      verifier,
+      reader,
       createIfMissing: isNew || damage.covers(instanceKey),
     });
   if (isNew) {
     return open();
   }
-  if (await checkStore(store, damage, progress, verifier)) {
-    const mended = await mendSplitKeys(store, verifier?.lost ?? new LostRanges(), returned);
+  if (await checkStore(store, damage, progress, reader)) {
+    const mended = await mendSplitKeys(store, reader?.lost ?? new LostRanges(), returned);
     if (mended > 0) {
       onMended?.(store, mended);
     }
@@ -134,31 +129,28 @@ async function guessVoters(
 }
 
 /** The memory of one database. */
-export type DatabaseSizes = Omit<LevelDatabaseOptions, "createIfMissing" | "verifier"> & {
-  writeBufferBytes: number;
-};
+export interface DatabaseSizes {
+  readonly writeBufferBytes: number;
+}
 
 /**
  * Divides the memory between both databases. LevelDB has one thread for both, so a flush of the log
  * waits for a compaction of the state. The log's buffer must last that long, and therefore grows
- * with that of the state. The log is read rarely and in order, so it needs hardly any cache.
+ * with that of the state.
  */
 export function databaseSizes(
   options: DataDirectoryOptions,
   space: DiskSpace,
 ): Record<"state" | "log", DatabaseSizes> {
-  const { cacheBytes, openFilesMax } = options;
   const writeBufferBytes = Math.floor(
     (options.writeBufferBytes ?? space.limits.writeBufferBytes) / 2,
   );
   const stateBytes =
     options.writeBufferBytes === undefined ? space.limits.stateBufferBytes : writeBufferBytes;
   return {
-    state: { writeBufferBytes: stateBytes, cacheBytes, openFilesMax },
+    state: { writeBufferBytes: stateBytes },
     log: {
       writeBufferBytes: Math.max(writeBufferBytes, Math.floor(stateBytes / 2)),
-      cacheBytes: 256 * 1024,
-      openFilesMax: 74,
     },
   };
 }

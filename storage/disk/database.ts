@@ -25,8 +25,7 @@ export interface Database {
   getHead?(key: Uint8Array): Uint8Array | SplitRecord | undefined;
   /**
    * Returns an iterator over the pairs with `gte <= key < lt`, in ascending order. Later writes do
-   * not affect it. Both bounds are required, because without them LevelDB could search through many
-   * deleted keys.
+   * not affect it. Both bounds are required, because without them it could pass many deleted keys.
    */
   iterate(range: KeyRange, options?: IterateOptions): DatabaseIterator;
   /**
@@ -116,8 +115,6 @@ export interface IterateOptions {
   readonly keysOnly?: boolean;
   /** The first bytes of all keys, if the caller uses `nextNames`. Needs `keysOnly`, and ascends. */
   readonly namesAfter?: Uint8Array;
-  /** The `count` of the first step, if the caller seldom needs another. That saves time. */
-  readonly firstCount?: number | undefined;
   /** Returns false for a key whose value the caller ignores. The value may then be incomplete. */
   readonly needsValue?: ((key: Uint8Array) => boolean) | undefined;
 }
@@ -139,9 +136,7 @@ export interface DatabaseIterator {
   nextNames?(count: number): Promise<readonly string[]>;
   /**
    * Continues with another part of the iterator's range, as it was at the same moment. Only for
-   * ascending order, and not during a step. Blocks the event loop like `getSync`, and also while it
-   * passes the deleted keys at the start of the part. So the part should begin at a key that
-   * exists.
+   * ascending order, and not during a step.
    */
   seek(part: KeyRange): void;
   /** Returns the whole length of a value that `needsValue` has refused. Absent if all are whole. */

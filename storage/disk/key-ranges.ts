@@ -37,3 +37,22 @@ export function startsWith(key: Uint8Array, prefix: Uint8Array): boolean {
 export function latin1Of(bytes: Uint8Array): string {
   return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString("latin1");
 }
+
+/** Orders parts of two arrays, without allocating. */
+export function compareParts(
+  one: Uint8Array,
+  start: number,
+  end: number,
+  other: Uint8Array,
+  otherStart: number,
+  otherEnd: number,
+): number {
+  const length = Math.min(end - start, otherEnd - otherStart);
+  for (let at = 0; at < length; at++) {
+    const difference = (one[start + at] ?? 0) - (other[otherStart + at] ?? 0);
+    if (difference !== 0) {
+      return difference;
+    }
+  }
+  return end - start - (otherEnd - otherStart);
+}

@@ -7,16 +7,16 @@ import type {
 } from "./database.ts";
 import { StoreFailure, storeFailure } from "./failure.ts";
 import { GarbageMap } from "./garbage-map.ts";
-import { keyAfter } from "./key-ranges.ts";
-import { KeyReads } from "./key-reads.ts";
-import { endKey } from "./keys.ts";
 import { Level } from "./level.ts";
 import { LevelBatch } from "./level-batch.ts";
 import { LevelIterator } from "./level-iterator.ts";
 import { LevelTables } from "./level-tables.ts";
 import { type LevelHealth, LevelWrites } from "./level-writes.ts";
-import type { LostRanges, ReadVerifier } from "./lost-ranges.ts";
+import type { LostRanges } from "./lost-ranges.ts";
 import { blockingDiskReads, ReadAhead } from "./read-ahead.ts";
+import type { TableSource } from "./row-sources.ts";
+import { StateIterator } from "./state-iterator.ts";
+import { StateReader } from "./state-reader.ts";
 
 /** Options for opening LevelDB. */
 export interface LevelDatabaseOptions {
@@ -31,22 +31,17 @@ export interface LevelDatabaseOptions {
    */
   readonly writeBufferBytes?: number;
   /**
-   * Size of LevelDB's cache for blocks of tables. The default is small, because the row cache
-   * already has the frequently read rows.
+   * Reads the tables in place of LevelDB. The database closes it. Absent if the readers of this
+   * database notice missing and old records by themselves, and seldom read single keys.
    */
-  readonly cacheBytes?: number | undefined;
-  /** Maximum number of open files. LevelDB keeps the index and filter of each in memory. */
-  readonly openFilesMax?: number | undefined;
-  /**
-   * Reads and verifies the tables. The database closes it. Absent if the readers of this database
-   * notice missing and old records by themselves, and seldom read single keys.
-   */
-  readonly verifier?: ReadVerifier | undefined;
+  readonly reader?: TableSource | undefined;
 }
 
 /** Number of keys that `clear` deletes at a time. Other writes wait about a millisecond. */
 const clearedKeysMax = 250;
 const defaultBufferBytes = 16 * 1024 * 1024;
+/** LevelDB reads tables rarely and in order, so it needs hardly any cache. */
+const caches = { cacheSize: 256 * 1024, maxOpenFiles: 74 };
 
 /**
  * A Database on LevelDB 1.20, through the package `level`. All shards of a node share its
@@ -54,18 +49,16 @@ const defaultBufferBytes = 16 * 1024 * 1024;
  */
 export class LevelDatabase implements Database {
   readonly readAhead = new ReadAhead({
-    read: async (keys) => this.#reads?.prepare(keys),
+    read: async (keys) => this.#reader?.prepare(keys),
     clock: () => performance.now(),
     diskReads: blockingDiskReads,
   });
   readonly garbage = new GarbageMap((key) => this.#lengthOf(key));
   readonly tables: LevelTables;
   readonly #level: Level;
-  #verifier: ReadVerifier | null;
-  #reads: KeyReads | null;
+  #reader: StateReader | null;
   readonly #writes: LevelWrites;
-  readonly #steps = new Set<Promise<unknown>>();
-  #lasting: readonly LevelIterator[] = [];
+  #lasting: readonly { readonly isOpen: boolean }[] = [];
   #failure: StoreFailure | null = null;
   /** `LevelWrites.writtenBytes` at the last call of `clear`. */
   #bytesAtClear = 0;
@@ -83,13 +76,12 @@ export class LevelDatabase implements Database {
   };
 
   private constructor(level: Level, options: LevelDatabaseOptions) {
-    const { verifier = null, writeBufferBytes = defaultBufferBytes } = options;
+    const { reader = null, writeBufferBytes = defaultBufferBytes } = options;
     this.#level = level;
     this.#recentBytesMax = 2 * writeBufferBytes;
-    this.#verifier = verifier;
-    this.#reads = verifier && new KeyReads(level, verifier);
-    this.#writes = new LevelWrites(level, this.#health, this.#reads);
-    const freed = async (): Promise<void> => this.#verifier?.idle();
+    this.#reader = reader && new StateReader(level.location, reader);
+    this.#writes = new LevelWrites(level, this.#health, this.#reader);
+    const freed = async (): Promise<void> => this.#reader?.tables.idle();
     this.tables = new LevelTables({ level, writes: this.#writes, freed });
   }
 
@@ -103,8 +95,7 @@ export class LevelDatabase implements Database {
       valueEncoding: "view",
       createIfMissing: options.createIfMissing,
       writeBufferSize: options.writeBufferBytes ?? defaultBufferBytes,
-      cacheSize: options.cacheBytes ?? 4 * 1024 * 1024,
-      maxOpenFiles: options.openFilesMax ?? 1000,
+      ...caches,
       compression: true,
     });
     try {
@@ -130,19 +121,6 @@ export class LevelDatabase implements Database {
     }
   }
 
-  /**
-   * Writes `endKey` unless it exists. Call it before any other write, so that the key gets a table
-   * of its own. No compaction joins that table with another, so it widens no damaged range.
-   */
-  async markEnd(): Promise<void> {
-    if (this.#lengthOf(endKey) === 0) {
-      const batch = this.batch();
-      batch.put(endKey, Uint8Array.of(1));
-      await batch.write(false);
-      await this.tables.flush();
-    }
-  }
-
   get path(): string {
     return this.#level.location;
   }
@@ -152,43 +130,35 @@ export class LevelDatabase implements Database {
   }
 
   get lost(): LostRanges | undefined {
-    return this.#verifier?.lost;
+    return this.#reader?.tables.lost;
   }
 
   getSync(key: Uint8Array): Uint8Array | undefined {
     const startedMs = performance.now();
-    const value = this.#read(key, startedMs);
-    this.readAhead.blocked(performance.now() - startedMs);
-    return value;
-  }
-
-  #read(key: Uint8Array, nowMs: number): Uint8Array | undefined {
     try {
-      return this.#reads === null ? this.#level.getSync(key) : this.#reads.get(key, nowMs);
+      return this.#read(key);
     } catch (error) {
-      // An error of the verifier concerns only this read.
+      // An error of the reader concerns only this read.
       throw error instanceof StoreFailure ? error : this.#health.poison("reading from", error);
+    } finally {
+      this.readAhead.blocked(performance.now() - startedMs);
     }
   }
 
-  lacks(key: Uint8Array): boolean {
-    return this.#reads?.lacks(key) ?? false;
+  #read(key: Uint8Array): Uint8Array | undefined {
+    return this.#reader === null ? this.#level.getSync(key) : this.#reader.get(key);
   }
 
-  suspect(key: Uint8Array): void {
-    this.#verifier?.verifyAgain({ gte: key, lt: keyAfter(key) });
+  lacks(key: Uint8Array): boolean {
+    return this.#reader?.lacks(key) ?? false;
   }
 
   iterate(range: KeyRange, options: IterateOptions = {}): DatabaseIterator {
     try {
-      const host = {
-        level: this.#level,
-        verifier: this.#verifier,
-        health: this.#health,
-        steps: this.#steps,
-        has: (key: Uint8Array) => this.#read(key, performance.now()) !== undefined,
-      };
-      const iterator = new LevelIterator(host, range, options);
+      const iterator =
+        this.#reader === null
+          ? new LevelIterator(this.#level, this.#health, range, options)
+          : new StateIterator(this.#reader.sourcesOf(range), range, options, this.readAhead);
       if (options.isLasting === true) {
         this.#lasting = [...this.#lasting.filter(({ isOpen }) => isOpen), iterator];
       }
@@ -200,7 +170,7 @@ export class LevelDatabase implements Database {
 
   /**
    * Returns a function that tells whether any lasting iterator that is open now is still open.
-   * LevelDB keeps the files that such an iterator can read, also after a compaction.
+   * The files that such an iterator can read stay, also after a compaction.
    */
   watchIterators(): () => boolean {
     const lasting = this.#lasting.filter(({ isOpen }) => isOpen);
@@ -248,12 +218,10 @@ export class LevelDatabase implements Database {
   async close(): Promise<void> {
     try {
       await this.#writes.idle();
-      await Promise.allSettled(this.#steps);
       await this.#level.close();
-      const verifier = this.#verifier;
-      this.#verifier = null;
-      this.#reads = null;
-      await verifier?.close();
+      const reader = this.#reader;
+      this.#reader = null;
+      await reader?.tables.close();
     } catch (error) {
       throw this.#health.poison("closing", error);
     }
@@ -262,11 +230,7 @@ export class LevelDatabase implements Database {
   /** Returns 0 if the key cannot be read. Unlike `getSync`, it never stops the database. */
   #lengthOf(key: Uint8Array): number {
     try {
-      const value =
-        this.#reads === null
-          ? this.#level.getSync(key, { fillCache: false })
-          : this.#reads.get(key, performance.now());
-      return value?.length ?? 0;
+      return this.#read(key)?.length ?? 0;
     } catch {
       return 0;
     }

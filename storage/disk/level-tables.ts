@@ -45,7 +45,7 @@ export class LevelTables {
   /** Moves recent writes from LevelDB's log to a table, and deletes files that nothing uses. */
   flush(): Promise<void> {
     // No table has this key, so nothing else is compacted.
-    return this.#host.writes.compact({ gte: lastKey, lt: lastKey });
+    return this.compact({ gte: lastKey, lt: lastKey });
   }
 
   /**

@@ -2,10 +2,10 @@ import { randomBytes } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { ChainedBatch } from "classic-level";
 import type { KeyRange } from "./database.ts";
-import { hashOfKey, KeyHashes } from "./key-hashes.ts";
-import type { KeyReads } from "./key-reads.ts";
 import type { Level } from "./level.ts";
 import { LogSpace, newestLogIn } from "./log-space.ts";
+import type { StateReader } from "./state-reader.ts";
+import { BatchRows } from "./write-buffer.ts";
 
 /** The state of the database that its writes share with its reads. */
 export interface LevelHealth {
@@ -27,7 +27,7 @@ export class LevelWrites {
   writtenBytes = 0;
   readonly #level: Level;
   readonly #health: LevelHealth;
-  readonly #reads: KeyReads | null;
+  readonly #reader: StateReader | null;
   readonly #logSpace: LogSpace | null;
   readonly #waiting: (() => void)[] = [];
   #isBusy = false;
@@ -39,30 +39,30 @@ export class LevelWrites {
   readonly #anchors = new Set<Uint8Array>();
   #compactions = 0;
 
-  /** @param reads learns the keys of each write */
-  constructor(level: Level, health: LevelHealth, reads: KeyReads | null) {
+  /** @param reader learns the rows of each write */
+  constructor(level: Level, health: LevelHealth, reader: StateReader | null) {
     this.#level = level;
     this.#health = health;
-    this.#reads = reads;
-    // Zeros would hide from `reads` that the log grows. No client waits for such a database.
+    this.#reader = reader;
+    // Zeros would hide from `reader` that the log grows. No client waits for such a database.
     this.#logSpace =
-      reads === null ? new LogSpace(level.location, () => this.#compactions === 0) : null;
+      reader === null ? new LogSpace(level.location, () => this.#compactions === 0) : null;
   }
 
-  /** Returns an empty set for the keys of a write, or null if no reader needs them. */
-  newKeys(): KeyHashes | null {
-    return this.#reads === null ? null : new KeyHashes();
+  /** Returns an empty list for the rows of a write, or null if no reader needs them. */
+  newRows(): BatchRows | null {
+    return this.#reader === null ? null : new BatchRows();
   }
 
   /**
    * Writes a batch. Rejects if the database has failed before or meanwhile.
    *
-   * @param keys from `newKeys`, with all keys of the batch
+   * @param rows from `newRows`, with all rows of the batch
    * @param bytes approximate size of the write in LevelDB's log
    */
   write(
     batch: ChainedBatch<Level, Uint8Array, Uint8Array>,
-    keys: KeyHashes | null,
+    rows: BatchRows | null,
     sync: boolean,
     bytes: number,
   ): Promise<void> {
@@ -70,22 +70,22 @@ export class LevelWrites {
       for (const anchor of this.#anchors) {
         batch.del(anchor);
       }
-      // An anchor need not be among the keys, because it is missing in every table, too.
-      return keys === null || this.#reads === null
+      // An anchor need not be among the rows, because it is missing in every table, too.
+      return rows === null || this.#reader === null
         ? batch.write({ sync })
-        : this.#reads.track(keys, () => batch.write({ sync }));
+        : this.#reader.track(rows, () => batch.write({ sync }));
     }, bytes);
   }
 
   /** Deletes keys in one write of upkeep. Rejects like `write`. */
   async delete(keys: readonly Uint8Array[], sync: boolean): Promise<void> {
     const batch = this.newBatch();
-    const hashes = this.newKeys();
+    const rows = this.newRows();
     for (const key of keys) {
       batch.del(key);
-      hashes?.add(hashOfKey(key));
+      rows?.add(key, null);
     }
-    await this.write(batch, hashes, sync, 0);
+    await this.write(batch, rows, sync, 0);
   }
 
   /** Returns an empty batch of the binding. Throws if the database has failed or is closed. */

@@ -61,32 +61,3 @@ export class LostRanges {
     }
   }
 }
-
-/** Verifies the files behind the reads of a database. Its methods throw `DamagedRead`. */
-export interface ReadVerifier {
-  readonly lost: LostRanges;
-  /** The writes of all earlier logs of LevelDB are in the tables that `readKey` reads. */
-  readonly firstLog: number;
-  /** Notices new and replaced tables, and moves `firstLog` on. */
-  follow(): void;
-  /**
-   * Returns the value that the tables have for a key.
-   *
-   * @param nowMs the time of `performance.now`
-   */
-  readKey(key: Uint8Array, nowMs: number): Uint8Array | undefined;
-  /** Returns true if the filters in memory show that no table has the key. */
-  lacksKey(key: Uint8Array): boolean;
-  /** Reads the parts of the files that `readKey` needs, without blocking the event loop. */
-  prepareKey(key: Uint8Array): Promise<void>;
-  verifyRange(range: KeyRange): void;
-  /** Like `verifyRange`, but also for blocks that were just verified. Call it after an error. */
-  verifyAgain(range: KeyRange): void;
-  /** Like `verifyAgain`, but only adds the damage to `lost`, and does not throw for it. */
-  findDamage(range: KeyRange): void;
-  /** Throws the error of the file system if a table with keys of the range cannot be opened. */
-  checkOpening(range: KeyRange): void;
-  /** Resolves when the space of the tables that compactions have replaced is free. */
-  idle(): Promise<void>;
-  close(): Promise<void>;
-}

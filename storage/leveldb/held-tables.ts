@@ -12,7 +12,6 @@ import {
 import { readdir, readFile, rm, unlink } from "node:fs/promises";
 import { join } from "node:path";
 import { assert } from "../../cluster/assert.ts";
-import { codeOf } from "../../cluster/errors.ts";
 import type { KeyRange } from "../disk/database.ts";
 import { LevelDatabase } from "../disk/level-database.ts";
 import { logBlockBytes, readLevelLog } from "./level-log.ts";
@@ -37,7 +36,7 @@ export interface TableEvents {
   readonly onChange: (change: TableChange) => void;
   /** Called with a key whose versions a compaction has written to two tables. */
   readonly onSplit: (key: Uint8Array) => void;
-  /** Called if a table can be neither linked nor opened. */
+  /** Called if a table can be neither linked nor opened, also if it is gone. */
   readonly onUnheld: (error: unknown) => void;
 }
 
@@ -148,10 +147,7 @@ export class HeldTables {
       this.#files.set(number, file);
       return `/dev/fd/${file}`;
     } catch (error) {
-      // A compaction may have read the new table already, from the system's cache.
-      if (codeOf(error) !== "ENOENT") {
-        this.#events.onUnheld(error);
-      }
+      this.#events.onUnheld(error);
       return path;
     }
   }

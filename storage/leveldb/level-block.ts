@@ -1,4 +1,5 @@
 import type { StoreFailure } from "../disk/failure.ts";
+import { compareParts } from "../disk/key-ranges.ts";
 import { LittleEndianReader, sequenceBytes } from "./level-encoding.ts";
 
 /** A record of a block. In a block of data, `key` is an internal key. */
@@ -56,6 +57,77 @@ export function findInBlock(
     }
   }
   return undefined;
+}
+
+/** The keys of one block, each with its newest version there. It is used for many blocks. */
+export class BlockRows {
+  /** Room for a block as it is stored, and for its uncompressed form. */
+  readonly stored = Buffer.allocUnsafeSlow(32 * 1024);
+  readonly unpacked = Buffer.allocUnsafeSlow(32 * 1024);
+  content: Buffer = this.unpacked;
+  keys: Buffer = Buffer.allocUnsafeSlow(8 * 1024);
+  /** For each row, the start and end of its key in `keys` and of its value in `content`. */
+  readonly places: number[] = [];
+  count = 0;
+
+  /** Takes the rows of an uncompressed block. The value of a deletion ends at -1. */
+  decode(content: Buffer, malformed: () => StoreFailure): void {
+    const reader = recordsIn(content, malformed);
+    const { places } = this;
+    let count = 0;
+    // The record before, including its sequence number.
+    let before = 0;
+    let at = 0;
+    while (reader.remaining > 0) {
+      const sharedBytes = reader.varint();
+      const keyBytes = sharedBytes + reader.varint();
+      const valueBytes = reader.varint();
+      const start = reader.offset - sharedBytes;
+      reader.skip(keyBytes - sharedBytes + valueBytes);
+      if (at + keyBytes > this.keys.length) {
+        this.keys = Buffer.concat([this.keys], 2 * (at + keyBytes));
+      }
+      const { keys } = this;
+      for (let i = 0; i < sharedBytes; i++) {
+        keys[at + i] = keys[before + i] ?? 0;
+      }
+      for (let i = sharedBytes; i < keyBytes; i++) {
+        keys[at + i] = content[start + i] ?? 0;
+      }
+      const end = at + keyBytes - sequenceBytes;
+      const known = Math.min(sharedBytes, keyBytes - sequenceBytes);
+      const isOlder =
+        at - before === keyBytes &&
+        compareParts(keys, before + known, at - sequenceBytes, keys, at + known, end) === 0;
+      if (!isOlder) {
+        places[4 * count] = at;
+        places[4 * count + 1] = end;
+        places[4 * count + 2] = start + keyBytes;
+        places[4 * count + 3] = keys[end] === 0 ? -1 : reader.offset;
+        count += 1;
+      }
+      before = at;
+      at += keyBytes;
+    }
+    this.content = content;
+    this.count = count;
+  }
+
+  /** Returns the first row whose key is not below `key`, or `count`. */
+  find(key: Uint8Array): number {
+    const { keys, places } = this;
+    let low = 0;
+    for (let high = this.count; low < high;) {
+      const middle = (low + high) >>> 1;
+      const at = places[4 * middle] ?? 0;
+      if (compareParts(keys, at, places[4 * middle + 1] ?? 0, key, 0, key.length) < 0) {
+        low = middle + 1;
+      } else {
+        high = middle;
+      }
+    }
+    return low;
+  }
 }
 
 /** Returns a reader of a block without the list of restart points at its end. */

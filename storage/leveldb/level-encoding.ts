@@ -78,7 +78,7 @@ export function snappyUncompress(
   bytes: Uint8Array,
   malformed: () => StoreFailure,
   room?: Buffer,
-): Uint8Array {
+): Buffer {
   const reader = new LittleEndianReader(bytes, malformed);
   const size = Math.min(reader.varint(), uncompressedBytesMax);
   const result =

@@ -60,12 +60,14 @@ const readAsync = promisify(read);
 /** Receives the bytes that are read only for the system's cache. */
 let ignored = Buffer.alloc(0);
 
-/** Reads a part of a file on another thread, so that the system caches it. */
-export async function readIntoCache(path: string, { offset, size }: BlockHandle): Promise<void> {
+/**
+ * Reads a part of a file on another thread, so that the system caches it. The descriptor may be
+ * closed or reused meanwhile, because a read at a position has no other effect.
+ */
+export async function readIntoCache(file: number, { offset, size }: BlockHandle): Promise<void> {
   const length = size + blockTrailerBytes;
   if (ignored.length < length) {
     ignored = Buffer.allocUnsafeSlow(length);
   }
-  const file = openSync(path, "r");
-  await readAsync(file, ignored, 0, length, offset).finally(() => closeSync(file));
+  await readAsync(file, ignored, 0, length, offset);
 }

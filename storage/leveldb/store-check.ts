@@ -12,7 +12,7 @@ import { dropTables, type LevelManifest, readManifest, restoreCurrent } from "./
 import { withRepairLock } from "./repair-lock.ts";
 import type { StoreDamage } from "./store-damage.ts";
 import { TableChecker, tablePath } from "./table-checker.ts";
-import type { TableVerifier } from "./table-verifier.ts";
+import type { TableReader } from "./table-reader.ts";
 import { type DamagedTable, findNeeded, salvage } from "./table-salvage.ts";
 
 /** Counts the bytes of a check while it runs. Each part adds its size when its check begins. */
@@ -31,7 +31,7 @@ export interface CheckProgress {
  * StoreFailure `corrupt`, and changes nothing, if other nodes cannot restore these records. Throws
  * `locked` if another process uses the store.
  *
- * A table that no running node can restore is salvaged instead. With `verifier`, it may lose rows,
+ * A table that no running node can restore is salvaged instead. With `reader`, it may lose rows,
  * which become `damage.lost`. If more than rows is damaged there, and the other voters are only
  * away, it throws `DamagedRead`, like any start that needs lost rows.
  *
@@ -41,7 +41,7 @@ export async function checkStore(
   store: string,
   damage: StoreDamage,
   progress: CheckProgress = { checkedBytes: 0, totalBytes: 0 },
-  verifier: TableVerifier | null = null,
+  reader: TableReader | null = null,
 ): Promise<boolean> {
   await LevelDatabase.checkUnused(store);
   const manifest = await findManifest(store, damage);
@@ -54,25 +54,26 @@ export async function checkStore(
     return true;
   }
   const tables = damaged.map(({ table }) => table);
+  // Earlier releases have written this key to a table of its own.
   const end = tables.find(({ smallest }) => Buffer.compare(smallest, endKey) === 0);
   if (end !== undefined) {
     await withRepairLock(store, manifest, () => dropTables(manifest, [end]));
-    damage.repaired(`${tablePath(store, end)} was damaged, but had no data and is written again`);
-    return checkStore(store, damage, progress, verifier);
+    damage.repaired(`${tablePath(store, end)} was damaged, but had no data`);
+    return checkStore(store, damage, progress, reader);
   }
   const spans = tables.map((table) => spanOf([table]));
   const mustKeep = await damage.mustKeep(spans);
   // If another process has opened the store in the meantime, a missing table is no damage.
   await withRepairLock(store, manifest, async () => {
     if (mustKeep) {
-      const needed = await findNeeded(store, damaged, verifier);
+      const needed = await findNeeded(store, damaged, reader);
       if (needed === null) {
         for (const each of damaged) {
-          await salvage(store, each, damage, verifier);
+          await salvage(store, each, damage, reader);
         }
         return;
       }
-      if (verifier !== null && damage.canRestore(spans)) {
+      if (reader !== null && damage.canRestore(spans)) {
         throw new DamagedRead({ ...spanOf([needed.table]), why: needed.why });
       }
     }

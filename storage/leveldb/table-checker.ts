@@ -132,7 +132,7 @@ export function readBlock(bytes: Buffer, handle: BlockHandle, path: string, base
  *
  * @param room receives a compressed block, if it is large enough
  */
-export function unpackBlock(stored: Buffer, size: number, path: string, room?: Buffer): Uint8Array {
+export function unpackBlock(stored: Buffer, size: number, path: string, room?: Buffer): Buffer {
   const content = stored.subarray(0, size);
   return stored[size] === 1
     ? snappyUncompress(content, () => damagedFile(path, "a block cannot be uncompressed"), room)

@@ -1,7 +1,7 @@
 import { OpenTables } from "./open-tables.ts";
 import { tablePath } from "./table-checker.ts";
-import { TableChecks } from "./table-checks.ts";
 import type { HeldTable } from "./table-levels.ts";
+import { TableMap } from "./table-map.ts";
 
 /** The limits of `TableCopies`. */
 export interface CopyLimits {
@@ -17,7 +17,7 @@ export class TableCopies {
   readonly #store: string;
   readonly #bytesMax: number;
   /** By the numbers of their tables, the oldest first. */
-  readonly #checks = new Map<number, TableChecks>();
+  readonly #maps = new Map<number, TableMap>();
   #bytes = 0;
 
   constructor(store: string, limits: CopyLimits) {
@@ -31,35 +31,35 @@ export class TableCopies {
   }
 
   /** Returns the copy of a table if it is in memory. */
-  find(table: HeldTable): TableChecks | undefined {
-    return this.#checks.get(table.number);
+  find(table: HeldTable): TableMap | undefined {
+    return this.#maps.get(table.number);
   }
 
-  /** Returns the copy of a table, and reads it if necessary. Throws like `TableChecks`. */
-  load(table: HeldTable): TableChecks {
-    let checks = this.#checks.get(table.number);
-    if (checks === undefined) {
-      checks = new TableChecks(table, this.files, tablePath(this.#store, table));
-      for (const number of this.#checks.keys()) {
-        if (this.#bytes + checks.bytes <= this.#bytesMax) {
+  /** Returns the copy of a table, and reads it if necessary. Throws like `TableMap`. */
+  load(table: HeldTable): TableMap {
+    let map = this.#maps.get(table.number);
+    if (map === undefined) {
+      map = new TableMap(this.files.open(table), table, tablePath(this.#store, table));
+      for (const number of this.#maps.keys()) {
+        if (this.#bytes + map.bytes <= this.#bytesMax) {
           break;
         }
         this.forget(number);
       }
-      this.#checks.set(table.number, checks);
-      this.#bytes += checks.bytes;
+      this.#maps.set(table.number, map);
+      this.#bytes += map.bytes;
     }
-    return checks;
+    return map;
   }
 
   forget(number: number): void {
-    this.#bytes -= this.#checks.get(number)?.bytes ?? 0;
-    this.#checks.delete(number);
+    this.#bytes -= this.#maps.get(number)?.bytes ?? 0;
+    this.#maps.delete(number);
     this.files.close(number);
   }
 
   clear(): void {
-    this.#checks.clear();
+    this.#maps.clear();
     this.#bytes = 0;
     this.files.closeAll();
   }

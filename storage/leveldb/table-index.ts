@@ -1,4 +1,5 @@
 import type { StoreFailure } from "../disk/failure.ts";
+import { compareParts } from "../disk/key-ranges.ts";
 import { LittleEndianReader, sequenceBytes } from "./level-encoding.ts";
 import type { BlockHandle } from "./table-checker.ts";
 
@@ -62,7 +63,7 @@ export class TableIndex {
   find(key: Uint8Array): number {
     const last = Math.max(this.blocks - 1, 0);
     const start = this.#prefix.length;
-    const order = compare(this.#prefix, 0, start, key, 0, Math.min(start, key.length));
+    const order = compareParts(this.#prefix, 0, start, key, 0, Math.min(start, key.length));
     let low = order < 0 ? last : 0;
     let high = order > 0 ? 0 : last;
     const suffixes = this.#suffixes;
@@ -89,7 +90,7 @@ export class TableIndex {
       }
     }
     const bound = this.#lastBound;
-    const isBeyond = low === last && compare(bound, 0, bound.length, key, 0, key.length) < 0;
+    const isBeyond = low === last && compareParts(bound, 0, bound.length, key, 0, key.length) < 0;
     return isBeyond ? this.blocks : low;
   }
 
@@ -117,23 +118,4 @@ export class TableIndex {
 function commonPrefix(one: Uint8Array, other: Uint8Array): Uint8Array {
   const length = one.findIndex((byte, at) => byte !== other[at]);
   return new Uint8Array(length === -1 ? one : one.subarray(0, length));
-}
-
-/** Orders parts of two arrays, without allocating. */
-function compare(
-  one: Uint8Array,
-  start: number,
-  end: number,
-  other: Uint8Array,
-  otherStart: number,
-  otherEnd: number,
-): number {
-  const length = Math.min(end - start, otherEnd - otherStart);
-  for (let at = 0; at < length; at++) {
-    const difference = (one[start + at] ?? 0) - (other[otherStart + at] ?? 0);
-    if (difference !== 0) {
-      return difference;
-    }
-  }
-  return end - start - (otherEnd - otherStart);
 }

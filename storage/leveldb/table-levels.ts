@@ -1,5 +1,5 @@
 import type { KeyRange } from "../disk/database.ts";
-import { allKeys, keyAfter } from "../disk/key-ranges.ts";
+import { compareParts, keyAfter } from "../disk/key-ranges.ts";
 import { sequenceBytes } from "./level-encoding.ts";
 import type { LiveTable } from "./level-manifest.ts";
 
@@ -55,27 +55,22 @@ export class TableLevels {
     return found;
   }
 
-  /**
-   * Returns the tables that an iterator over the range reads. It looks at all of level 0, and in
-   * the other levels at the next table on each side.
-   */
-  around({ gte, lt }: KeyRange): readonly HeldTable[] {
-    return this.#levels.flatMap((level, depth) =>
-      depth === 0
-        ? level
-        : level.slice(Math.max(firstReaching(level, gte) - 1, 0), firstReaching(level, lt) + 2),
-    );
-  }
-
-  /** Returns the keys of a table together with the nearest keys of its neighbours in its level. */
-  reachOf(table: HeldTable): KeyRange {
-    const level = (table.level > 0 ? this.#levels[table.level] : undefined) ?? [];
-    const before = level.findLast(({ largest }) => compare(largest, table.smallest) < 0);
-    const after = level.find(({ smallest }) => compare(smallest, table.largest) > 0);
-    return {
-      gte: before?.largest ?? allKeys.gte,
-      lt: after === undefined ? allKeys.lt : keyAfter(after.smallest),
-    };
+  /** Returns the tables with keys of a range as runs, those with the newer versions first. */
+  runsOf(range: KeyRange): readonly (readonly HeldTable[])[] {
+    const runs: HeldTable[][] = [];
+    this.#levels.forEach((level, depth) => {
+      const near =
+        depth === 0
+          ? level
+          : level.slice(firstReaching(level, range.gte), firstReaching(level, range.lt) + 1);
+      const tables = near.filter((table) => mayHaveKeys(table, range));
+      if (depth === 0) {
+        tables.forEach((table) => runs.push([table]));
+      } else if (tables.length > 0) {
+        runs.push(tables);
+      }
+    });
+    return runs;
   }
 }
 
@@ -100,7 +95,7 @@ function lastSequenceOf({ last }: LiveTable): bigint {
 }
 
 /** Returns the position of the first table whose largest key is not below `key`. */
-function firstReaching(level: readonly LiveTable[], key: Uint8Array): number {
+export function firstReaching(level: readonly LiveTable[], key: Uint8Array): number {
   let low = 0;
   let high = level.length;
   while (low < high) {
@@ -116,14 +111,7 @@ function firstReaching(level: readonly LiveTable[], key: Uint8Array): number {
 
 /** Like `Buffer.compare`, whose native call costs more than comparing two short keys. */
 function compare(one: Uint8Array, other: Uint8Array): number {
-  const length = Math.min(one.length, other.length);
-  for (let i = 0; i < length; i++) {
-    const difference = (one[i] ?? 0) - (other[i] ?? 0);
-    if (difference !== 0) {
-      return difference;
-    }
-  }
-  return one.length - other.length;
+  return compareParts(one, 0, one.length, other, 0, other.length);
 }
 
 /** Returns whether the keys of a table overlap a range. */

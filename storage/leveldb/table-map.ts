@@ -1,11 +1,8 @@
 import { readSync } from "node:fs";
-import { isDeepStrictEqual } from "node:util";
 import type { KeyRange } from "../disk/database.ts";
 import type { StoreFailure } from "../disk/failure.ts";
 import { keyAfter } from "../disk/key-ranges.ts";
-import { covers } from "../disk/lost-ranges.ts";
-import { type BlockRecord, findInBlock, recordsOfBlock } from "./level-block.ts";
-import { sequenceBytes } from "./level-encoding.ts";
+import { type BlockRecord, type BlockRows, findInBlock, recordsOfBlock } from "./level-block.ts";
 import { checksumOf } from "./level-log.ts";
 import { damagedFile, type LiveTable } from "./level-manifest.ts";
 import {
@@ -35,10 +32,15 @@ const lastRead: { map: TableMap | null; block: number; content: Uint8Array } = {
 const lastStored = Buffer.allocUnsafeSlow(64 * 1024);
 const lastUnpacked = Buffer.allocUnsafeSlow(64 * 1024);
 
-/**
- * A verified copy of the index and the Bloom filters of one table. It says which blocks LevelDB
- * must read for a key, even if LevelDB's own index or filter is damaged.
- */
+/** The keys that belong to a block; see table-cursor.ts. */
+export interface BlockBounds {
+  /** The bound of the block before it, or null for the first block of a table. */
+  readonly after: Uint8Array | null;
+  /** The highest of the keys. */
+  readonly last: Uint8Array;
+}
+
+/** A verified copy of the index and the Bloom filters of one table, and the reader of its blocks. */
 export class TableMap {
   readonly #table: LiveTable;
   readonly #path: string;
@@ -47,9 +49,6 @@ export class TableMap {
   readonly #filters: Buffer;
   readonly #filterListAt: number;
   readonly #filterPartBits: number;
-  readonly #metaAt: BlockHandle;
-  readonly #indexAt: BlockHandle;
-  readonly #filtersAt: BlockHandle;
   /** Number of data blocks. */
   readonly blocks: number;
 
@@ -74,9 +73,6 @@ export class TableMap {
     this.#table = table;
     this.#path = path;
     this.#malformed = malformed;
-    this.#metaAt = meta;
-    this.#indexAt = index;
-    this.#filtersAt = filters;
     this.#index = new TableIndex(load(index), malformed);
     this.#filters = load(filters);
     // The filters are followed by their offsets, the offset of that list, and the size of the part
@@ -90,9 +86,9 @@ export class TableMap {
     return this.#index.bytes + this.#filters.length;
   }
 
-  /** Returns the first block that can have `key` or a higher key, or `blocks` if there is none. */
+  /** Returns the block to which a key of the table belongs. A salvaged table may end early. */
   find(key: Uint8Array): number {
-    return this.#index.find(key);
+    return Math.max(0, Math.min(this.#index.find(key), this.blocks - 1));
   }
 
   /**
@@ -100,7 +96,7 @@ export class TableMap {
    * record with this key, not even a deletion.
    */
   blockFor(key: Uint8Array, hash: number = bloomHash(key)): number | null {
-    const block = this.find(key);
+    const block = this.#index.find(key);
     return block < this.blocks && this.#passesFilter(block, hash) ? block : null;
   }
 
@@ -129,14 +125,25 @@ export class TableMap {
   valueOf(file: number, block: number, key: Uint8Array): Uint8Array | null | undefined {
     if (lastRead.map !== this || lastRead.block !== block) {
       lastRead.map = null;
-      const handle = this.#index.handleOf(block);
-      const stored = read(file, handle.offset, handle.size + blockTrailerBytes, lastStored);
-      checkBlock(stored, handle, this.#path, handle.offset);
-      lastRead.content = unpackBlock(stored, handle.size, this.#path, lastUnpacked);
+      lastRead.content = this.#contentOf(file, block, lastStored, lastUnpacked);
       lastRead.block = block;
       lastRead.map = this;
     }
     return findInBlock(lastRead.content, key, this.#malformed);
+  }
+
+  /** Puts a block into `rows`. Throws StoreFailure `corrupt` if it is damaged. */
+  readRows(file: number, block: number, rows: BlockRows): void {
+    if (this.blocks > 0) {
+      rows.decode(this.#contentOf(file, block, rows.stored, rows.unpacked), this.#malformed);
+    }
+  }
+
+  #contentOf(file: number, block: number, storedRoom?: Buffer, room?: Buffer): Buffer {
+    const handle = this.#index.handleOf(block);
+    const stored = read(file, handle.offset, handle.size + blockTrailerBytes, storedRoom);
+    checkBlock(stored, handle, this.#path, handle.offset);
+    return unpackBlock(stored, handle.size, this.#path, room);
   }
 
   /**
@@ -164,46 +171,12 @@ export class TableMap {
 
   /** Returns the records of a block. Throws StoreFailure `corrupt` if it is damaged. */
   recordsOf(file: number, block: number): readonly BlockRecord[] {
-    const handle = this.#index.handleOf(block);
-    const stored = Buffer.from(read(file, handle.offset, handle.size + blockTrailerBytes));
-    const content = readBlock(stored, handle, this.#path, handle.offset);
-    return [...recordsOfBlock(content, this.#malformed)];
-  }
-
-  /** Returns whether LevelDB may read a key from a damaged block that does not belong there. */
-  hasStrayKeys(file: number, block: number): boolean {
-    const { offset, size } = this.#index.handleOf(block);
-    const stored = Buffer.from(read(file, offset, size + blockTrailerBytes));
-    const own = this.keysOf(block);
-    let content: Uint8Array | null = null;
-    try {
-      content = unpackBlock(stored, size, this.#path);
-      return Array.from(recordsOfBlock(content, this.#malformed)).some((record) => {
-        const key = record.key.subarray(0, -sequenceBytes);
-        return !covers(own, { gte: key, lt: keyAfter(key) });
-      });
-    } catch {
-      // LevelDB skips a block that it cannot uncompress.
-      return content !== null;
-    }
-  }
-
-  /** Returns whether the file still leads to the index of this copy. Throws for a bad footer. */
-  isIndexIntact(file: number): boolean {
-    const footer = read(file, this.#table.bytes - footerBytes, footerBytes);
-    const roots = [this.#metaAt, this.#indexAt];
-    return (
-      isDeepStrictEqual(rootsOf(footer, this.#path), roots) &&
-      roots.every((root) => isIntact(file, root))
-    );
-  }
-
-  areFiltersIntact(file: number): boolean {
-    return isIntact(file, this.#filtersAt);
+    return [...recordsOfBlock(Buffer.from(this.#contentOf(file, block)), this.#malformed)];
   }
 
   isBlockIntact(file: number, block: number): boolean {
-    return isIntact(file, this.#index.handleOf(block));
+    const { offset, size } = this.#index.handleOf(block);
+    return matches(read(file, offset, size + blockTrailerBytes), size);
   }
 
   /** Makes the damaged blocks in a copy of the file valid and empty. Returns their keys. */
@@ -223,10 +196,14 @@ export class TableMap {
 
   /** Returns the keys of a block. Versions of its first key may also be in the block before it. */
   keysOf(block: number): KeyRange {
-    const { smallest, largest } = this.#table;
+    const { after, last } = this.boundsOf(block);
+    return { gte: after ?? this.#table.smallest, lt: keyAfter(last) };
+  }
+
+  boundsOf(block: number): BlockBounds {
     return {
-      gte: block === 0 ? smallest : this.#index.boundOf(block - 1),
-      lt: keyAfter(block === this.blocks - 1 ? largest : this.#index.boundOf(block)),
+      after: block === 0 ? null : this.#index.boundOf(block - 1),
+      last: block >= this.blocks - 1 ? this.#table.largest : this.#index.boundOf(block),
     };
   }
 }
@@ -243,10 +220,6 @@ function read(
   }
   const target = length <= room.length ? room : Buffer.allocUnsafe(length);
   return target.subarray(0, readSync(file, target, 0, length, offset));
-}
-
-function isIntact(file: number, { offset, size }: BlockHandle): boolean {
-  return matches(read(file, offset, size + blockTrailerBytes), size);
 }
 
 function matches(bytes: Buffer, size: number): boolean {

@@ -9,7 +9,7 @@ import { type LiveTable, readManifest, resizeTable } from "./level-manifest.ts";
 import { withRepairLock } from "./repair-lock.ts";
 import type { StoreDamage } from "./store-damage.ts";
 import { tablePath } from "./table-checker.ts";
-import type { TableVerifier } from "./table-verifier.ts";
+import type { TableReader } from "./table-reader.ts";
 import { readIfComplete, remainsOf, type TableRemains } from "./table-remains.ts";
 
 /** A table, and a sentence about its damage. */
@@ -22,21 +22,21 @@ export interface DamagedTable {
 export async function findNeeded(
   store: string,
   damaged: readonly DamagedTable[],
-  verifier: TableVerifier | null,
+  reader: TableReader | null,
 ): Promise<DamagedTable | null> {
   for (const each of damaged) {
-    if (!canOpenWith(await remainsOf(store, each.table), verifier)) {
+    if (!canOpenWith(await remainsOf(store, each.table), reader)) {
       return each;
     }
   }
   return null;
 }
 
-/** Only rows may be lost, and only if a verifier refuses their reads. */
-function canOpenWith({ lost, content }: TableRemains, verifier: TableVerifier | null): boolean {
+/** Only rows may be lost, and only if a reader refuses their reads. */
+function canOpenWith({ lost, content }: TableRemains, reader: TableReader | null): boolean {
   return (
     content !== "missing" &&
-    lost.every(({ gte }) => verifier !== null && (gte[0] ?? 0) >= recordKind.state)
+    lost.every(({ gte }) => reader !== null && (gte[0] ?? 0) >= recordKind.state)
   );
 }
 
@@ -49,17 +49,17 @@ export async function salvage(
   store: string,
   { table, why }: DamagedTable,
   damage: StoreDamage,
-  verifier: TableVerifier | null,
+  reader: TableReader | null,
 ): Promise<void> {
   const path = tablePath(store, table);
   // The table is read again, because keeping all of them in memory would have no bound.
   const { lost, content } = await remainsOf(store, table);
-  if (!canOpenWith({ lost, content }, verifier)) {
+  if (!canOpenWith({ lost, content }, reader)) {
     throw new StoreFailure("corrupt", `${why}. ${noRepairAdvice}`);
   }
   lost.forEach((keys) => damage.lost.add({ ...keys, why }));
   if (typeof content === "string") {
-    return verifier?.inspect(table);
+    return reader?.inspect(table);
   }
   const hasLost = lost.length > 0;
   const hasGrown = content.length > table.bytes;
@@ -76,7 +76,7 @@ export async function salvage(
       throw error;
     }
     // The disk may be full. The intact keys can be read until a compaction.
-    verifier?.inspect(table);
+    reader?.inspect(table);
   }
   if (!hasLost) {
     damage.repaired(`${why}, and has been rewritten. This damage has destroyed no record`);

@@ -1,6 +1,5 @@
 import { setImmediate as nextPass } from "node:timers/promises";
-import type { KeyRange } from "../disk/database.ts";
-import { type HeldTable, mayHaveKeys, TableLevels } from "./table-levels.ts";
+import { type HeldTable, TableLevels } from "./table-levels.ts";
 
 /*
  * A compaction verifies nothing, and gives its output valid checksums. So keys are read from its
@@ -55,17 +54,6 @@ export class VerifiedTables {
   /** Number of flushes and compactions that wait. */
   get waiting(): number {
     return this.#waiting.filter(({ change }) => !change.isMove).length;
-  }
-
-  /** Returns the unverified inputs that have or adjoin keys of a range. */
-  inputsAround(range: KeyRange): readonly HeldTable[] {
-    if (this.#waiting.length === 0) {
-      return [];
-    }
-    const near = new Set(this.levels.around(range).map(({ number }) => number));
-    return this.#waiting
-      .flatMap(({ change }) => change.inputs)
-      .filter((table) => near.has(table.number) || mayHaveKeys(table, range));
   }
 
   /** Call with each record of the manifest, in their order. */

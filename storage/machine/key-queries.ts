@@ -416,7 +416,6 @@ export class KeyQueries {
     let count = Math.min(rowsPerStep, range.limit + 1);
     const scan = this.#store.scan(range.table, range.start, range.end, isVisible, {
       reverse: range.reverse === true,
-      firstCount: count,
     });
     try {
       for (;;) {

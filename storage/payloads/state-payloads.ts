@@ -84,7 +84,6 @@ export class StatePayloads extends ResolvingDatabase {
   }
 
   suspect(key: Uint8Array): void {
-    this.inner.suspect?.(key);
     const value = this.inner.getSync(key);
     const stub = value === undefined ? null : decodeStub(key, value);
     stub?.pointers.forEach(({ file }) => this.table.suspects.add(file));

@@ -29,31 +29,15 @@ export function createSnapshotReader(
   shard: ShardId,
   onMismatch: (difference: StateDigest) => void = () => {},
 ): SnapshotReader {
-  const readApplied = (): Uint8Array => {
-    const bytes = database.getSync(appliedKey(shard));
-    if (bytes === undefined) {
-      throw new StoreFailure("corrupt", `shard ${shard} has no applied record`);
-    }
-    return bytes;
-  };
-  // The batch in flight may take effect between these reads. It then changes the applied record.
-  for (;;) {
-    const bytes = readApplied();
-    const applied = decodeAppliedRecord(shard, bytes);
-    const range = prefixRange(statePrefix(shard, applied.generation));
-    const iterator = database.iterate(range, { isLasting: true });
-    let isOfThatMoment = false;
-    try {
-      isOfThatMoment = Buffer.compare(bytes, readApplied()) === 0;
-    } finally {
-      if (!isOfThatMoment) {
-        iterator.close().catch(() => undefined);
-      }
-    }
-    if (isOfThatMoment) {
-      return new StateSnapshot({ database, iterator, shard, applied, onMismatch });
-    }
+  const bytes = database.getSync(appliedKey(shard));
+  if (bytes === undefined) {
+    throw new StoreFailure("corrupt", `shard ${shard} has no applied record`);
   }
+  // No write takes effect within a synchronous step.
+  const applied = decodeAppliedRecord(shard, bytes);
+  const range = prefixRange(statePrefix(shard, applied.generation));
+  const iterator = database.iterate(range, { isLasting: true });
+  return new StateSnapshot({ database, iterator, shard, applied, onMismatch });
 }
 
 /** The state that a reader returns. */
@@ -84,7 +68,6 @@ class StateSnapshot implements SnapshotReader {
   readonly metadata: SnapshotMetadata;
   readonly #source: Source;
   #marks: readonly Mark[] = [];
-  #firstKey: Uint8Array | null = null;
   /** Number of readings that have begun. They share the iterator, so only the last may go on. */
   #readings = 0;
   /** Resolves when the iterator has no step in progress. */
@@ -159,10 +142,7 @@ class StateSnapshot implements SnapshotReader {
     }
   }
 
-  /**
-   * Returns the records of the state after `lastKey`, or all. While the caller handles some
-   * records, another thread reads the next records.
-   */
+  /** Returns the records of the state after `lastKey`, or all. It reads one step ahead. */
   async *#steps(lastKey: Uint8Array | null): AsyncGenerator<readonly DatabasePair[]> {
     const { iterator, shard, applied } = this.#source;
     const reading = ++this.#readings;
@@ -175,17 +155,14 @@ class StateSnapshot implements SnapshotReader {
       checkIsLast();
       const pairs = iterator.next(pairsPerStep);
       // The caller gets the error when it awaits the promise.
-      this.#idle = pairs.then(
-        ([first]) => (this.#firstKey ??= first?.[0] ?? null),
-        () => null,
-      );
+      this.#idle = pairs.catch(() => null);
       return pairs;
     };
     await this.#idle;
     checkIsLast();
     if (reading > 1) {
       const { gte, lt } = prefixRange(statePrefix(shard, applied.generation));
-      iterator.seek({ gte: lastKey ?? this.#firstKey ?? gte, lt });
+      iterator.seek({ gte: lastKey ?? gte, lt });
     }
     let pairs = await step();
     for (let skipped = lastKey === null ? 0 : 1; pairs.length > 0; skipped = 0) {

@@ -2,7 +2,7 @@ import { allKeys } from "../disk/key-ranges.ts";
 import { spanOf } from "../leveldb/table-levels.ts";
 import { readManifest } from "../leveldb/level-manifest.ts";
 import { TableChecker } from "../leveldb/table-checker.ts";
-import type { TableVerifier } from "../leveldb/table-verifier.ts";
+import type { TableReader } from "../leveldb/table-reader.ts";
 import type { KeyRange } from "../disk/database.ts";
 import type { LevelDatabase } from "../disk/level-database.ts";
 import type { TableFile } from "../disk/level-tables.ts";
@@ -28,11 +28,11 @@ export interface ScrubStep {
 
 /**
  * Verifies the tables of an open database, one in each step. Leaves out tables that LevelDB writes
- * or replaces in the meantime. `verifier` learns which blocks are damaged.
+ * or replaces in the meantime. `reader` learns which blocks are damaged.
  */
 export async function* scrubTables(
   database: LevelDatabase,
-  verifier?: TableVerifier,
+  reader?: TableReader,
 ): AsyncGenerator<ScrubStep> {
   const checker = new TableChecker(database.path);
   let live = database.tables.list();
@@ -50,7 +50,7 @@ export async function* scrubTables(
     if (why === null) {
       yield { bytes: table.bytes, damage: null };
     } else if (numbers.has(table.number)) {
-      verifier?.inspectLive(table.number);
+      reader?.inspectLive(table.number);
       yield { bytes: table.bytes, damage: { why, keys: [await rangeOf(database, table)] } };
     }
   }

@@ -74,7 +74,7 @@ test("a node keeps 2,000 files from clients, or half of its files if that is les
 });
 
 test("tables that need an open file never take one from clients", () => {
-  assert.equal(planFiles(4096).tablesMax, 1000);
+  assert.equal(planFiles(4096).tablesMax, 16);
   const { tablesMax, connectionsMax } = planFiles(16_384);
-  assert.deepEqual([tablesMax, connectionsMax], [1000 + 2048, 16_384 - 2000 - 2048]);
+  assert.deepEqual([tablesMax, connectionsMax], [16 + 2048, 16_384 - 2000 - 2048]);
 });

@@ -64,7 +64,7 @@ test("the guard of the files takes no deletion by LevelDB or by the collector fo
       batch.put(key, sealRecord(key, randomBytes(at === 0 ? 10_000 : 1500), statePrefixBytes));
     }
     await batch.write(false);
-    directory.verifier.tick();
+    directory.reader.tick();
     directory.guard.check();
     if (round % 50 === 49) {
       await directory.payloads.collect();

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
-import { readFileSync, renameSync, rmSync, writeFileSync } from "node:fs";
-import { basename, join } from "node:path";
+import { readFileSync, rmSync, writeFileSync } from "node:fs";
+import { basename, dirname, join } from "node:path";
 import { test, type TestContext } from "node:test";
 import { newestFeatureLevel } from "../../cluster/feature-level.ts";
 import { NodeId } from "../../cluster/types.ts";
@@ -16,25 +16,29 @@ import { endKey } from "../../storage/disk/keys.ts";
 import { LevelDatabase } from "../../storage/disk/level-database.ts";
 import { DamagedRead } from "../../storage/disk/lost-ranges.ts";
 import { readManifest } from "../../storage/leveldb/level-manifest.ts";
+import { OpenTables } from "../../storage/leveldb/open-tables.ts";
 import { footerBytes, rootsOf, tablePath } from "../../storage/leveldb/table-checker.ts";
 import { replayJournal } from "../../storage/log/journal-replay.ts";
 import { findGenerations } from "../../storage/log/open-log.ts";
 import { StateStore } from "../../storage/state/state-store.ts";
 import { comparable } from "../support/comparable.ts";
 import { bytes, make, plain, ShardHarness } from "../support/shard-harness.ts";
-import { temporaryDirectory } from "../support/temporary.ts";
+import { openWithReader, temporaryDirectory } from "../support/temporary.ts";
 import { everything, NamespaceHarness, put } from "./namespace/harness.ts";
 
-/* LevelDB skips a table that it cannot open, and a block that it cannot read. */
+/* No read skips a table that it cannot open, or a block that it cannot read. */
 
-/** Each replaces the file, so that the verifier's link in `held/` still looks intact. */
+/** Returns the second link to a table, through which the state is read. */
+const linkOf = (path: string) =>
+  join(dirname(path), "held", String(Number(basename(path, ".ldb"))));
+
 const faults = {
-  "cannot be opened": (path: string) => renameSync(path, `${path}.away`),
+  "cannot be opened": (path: string) =>
+    [path, linkOf(path)].forEach((it) => rmSync(it, { force: true })),
   "cannot be read": (path: string) => {
     const content = readFileSync(path);
     const [meta] = rootsOf(content.subarray(-footerBytes), path);
-    rmSync(path);
-    writeFileSync(path, content.fill(0xff, 0, meta.offset));
+    writeFileSync(path, content.fill(0xff, 0, meta.offset), { flag: "r+" });
   },
 };
 
@@ -52,7 +56,12 @@ async function addTable(level: LevelDatabase, table: Table): Promise<string> {
 }
 
 /** Returns a copy of a database in which every other record is in a table with a fault. */
-async function copyWithFault(context: TestContext, source: Database, fault: (it: string) => void) {
+async function copyWithFault(
+  context: TestContext,
+  source: Database,
+  fault: (it: string) => void,
+  open = openWithReader,
+) {
   const path = await temporaryDirectory(context);
   const pairs = await Array.fromAsync(pairsOf(source, allKeys));
   const level = await LevelDatabase.open(path, { createIfMissing: true });
@@ -60,7 +69,7 @@ async function copyWithFault(context: TestContext, source: Database, fault: (it:
   await addTable(level, half(0));
   const table = await addTable(level, half(1));
   await level.close();
-  const reopened = await LevelDatabase.open(path, { createIfMissing: false });
+  const reopened = await open(path, { createIfMissing: false });
   fault(table);
   return reopened;
 }
@@ -158,6 +167,17 @@ for (const [what, fault] of Object.entries(faults)) {
       });
     }
 
+    await outer.test("the log, which LevelDB's iterator reads", async (context) => {
+      const log = await copyWithFault(context, shard.database, fault, LevelDatabase.open);
+      for (const reverse of [false, true]) {
+        const iterator = log.iterate(allKeys, { reverse });
+        await assert.rejects(iterator.next(5), StoreFailure);
+        await assert.rejects(iterator.next(5), StoreFailure);
+        await iterator.close();
+      }
+      await log.close();
+    });
+
     // Feeds and the keys of namespaces are read in this way, too.
     await outer.test("reads of single records, which never say that one is missing", async () => {
       const pairs = await Array.fromAsync(pairsOf(shard.database, allKeys));
@@ -212,8 +232,6 @@ test("no step returns a key whose deletion is in a table with a fault", async (c
     { reverse: true },
     { keysOnly: true },
     { keysOnly: true, namesAfter: rowKey("") },
-    { firstCount: 5 },
-    { firstCount: 5, reverse: true },
   ];
   for (const fault of Object.values(faults)) {
     // Three values fill a step, which then has fewer rows than it was asked for.
@@ -234,34 +252,30 @@ test("no step returns a key whose deletion is in a table with a fault", async (c
       seeker.seek(rowRange("m10003", "m10004"));
       await assert.rejects(seeker.next(1), StoreFailure);
       await seeker.close();
-      // A single key is read through the second link.
-      assert.equal(level.getSync(rowKey("m10003")), undefined);
-      assert.ok(level.failure !== null);
+      assert.throws(() => level.getSync(rowKey("m10003")), DamagedRead);
       await directory.close();
     }
   }
 });
 
-test("a later step fails if the table was away only while LevelDB needed it", async (context) => {
+test("a step that could not open a table can be repeated, and misses no row", async (context) => {
   const tables = ["a", "b", "c"].map((part) => rows(part, 10, Buffer.alloc(10)));
-  const { directory, level, files } = await withTables(context, tables);
+  const { directory, level } = await withTables(context, tables);
   const iterator = level.iterate(rowRange("a", "d"));
   assert.equal((await iterator.next(4)).length, 4);
-  faults["cannot be opened"](files[1]);
-  await assert.rejects(iterator.next(10), { code: "io_error" });
-  renameSync(`${files[1]}.away`, files[1]);
-  await assert.rejects(iterator.next(10), { code: "io_error" });
+  const { mock } = context.mock.method(OpenTables.prototype, "open");
+  mock.mockImplementationOnce(() => assert.fail("EMFILE"), 1);
+  await assert.rejects(iterator.next(100), { code: "io_error" });
+  assert.equal((await iterator.next(100)).length, 26);
   await iterator.close();
   await directory.close();
 });
 
-/** Changes a file in place, as a disk does. The verifier trusts no earlier check afterwards. */
-function change(context: TestContext, path: string, edit: (content: Buffer) => void): void {
+/** Changes a file in place, as a disk does. */
+function change(path: string, edit: (content: Buffer) => void): void {
   const content = readFileSync(path);
   edit(content);
   writeFileSync(path, content, { flag: "r+" });
-  const laterMs = performance.now() + 2000;
-  context.mock.method(performance, "now", () => laterMs);
 }
 
 test("damage behind many deleted keys hides no key of a reverse list", async (context) => {
@@ -273,9 +287,9 @@ test("damage behind many deleted keys hides no key of a reverse list", async (co
     [...rows("x", 1, null), [rowKey("y/stray"), null]],
   ];
   const { directory, level, files } = await withTables(context, tables);
-  change(context, files[1], (content) => content.write("a", content.indexOf("y/stray")));
+  change(files[1], (content) => content.write("a", content.indexOf("y/stray")));
   const iterator = level.iterate(rowRange("m", "n"), { reverse: true });
-  await assert.rejects(iterator.next(5), DamagedRead);
+  assert.equal((await iterator.next(20)).length, 10);
   await iterator.close();
   await directory.close();
 });
@@ -283,25 +297,25 @@ test("damage behind many deleted keys hides no key of a reverse list", async (co
 test("a read of a key needs one link to its newest table, and goes to no older table", async (context) => {
   const tables = [rows("m", 8, bytes("old")), rows("m", 8, null)];
   const { directory, level, files } = await withTables(context, tables);
-  // An idle verifier closes its files.
-  const laterMs = performance.now() + 61_000;
-  context.mock.method(performance, "now", () => laterMs);
-  directory.verifier.tick();
-  rmSync(join(level.path, "held", String(Number(basename(files[1], ".ldb")))));
+  // An idle reader closes its files.
+  let nowMs = performance.now();
+  context.mock.method(performance, "now", () => nowMs);
+  const rest = () => {
+    directory.reader.tick();
+    nowMs += 61_000;
+    directory.reader.tick();
+  };
+  rest();
+  rmSync(linkOf(files[1]));
   assert.equal(level.getSync(rowKey("m10003")), undefined);
-  context.mock.method(performance, "now", () => laterMs + 61_000);
-  directory.verifier.tick();
+  rest();
   rmSync(files[1]);
   assert.throws(() => level.getSync(rowKey("m10003")), DamagedRead);
   await directory.close();
 });
 
 for (const [what, from, forms] of [
-  [
-    "behind",
-    "p10059",
-    [{}, { keysOnly: true }, { keysOnly: true, namesAfter: rowKey("") }, { firstCount: 20 }],
-  ],
+  ["behind", "p10059", [{}, { keysOnly: true }, { keysOnly: true, namesAfter: rowKey("") }]],
   ["before", "d10000", [{ reverse: true }]],
 ]) {
   test(`a damaged key ${what} many deleted keys is in no other range`, async (context) => {
@@ -311,10 +325,12 @@ for (const [what, from, forms] of [
       const table = [...filler("d"), ...filler("p").slice(0, -1), ...kept];
       const gone = [...rows("d", 60, null).slice(1), ...rows("p", 60, null)];
       const { directory, level, files } = await withTables(context, [[...table, ...gone]]);
-      change(context, files[0], (content) => content.write("m", content.indexOf(from)));
+      change(files[0], (content) => content.write("m", content.indexOf(from)));
       const iterator = level.iterate(rowRange("m", "n"), options);
       const step = () => (options.namesAfter ? iterator.nextNames(20) : iterator.next(20));
-      await assert.rejects(step(), DamagedRead);
+      // The block at an end of the range may be the damaged one.
+      const found = await step().catch((error) => assert.ok(error instanceof DamagedRead));
+      assert.equal(found?.length ?? 2, 2);
       await iterator.close();
       await directory.close();
     }
@@ -328,16 +344,17 @@ test("known damage does not hide that another table cannot be opened", async (co
     rows("n", 1, Buffer.alloc(500)),
   ];
   const { directory, level, files } = await withTables(context, tables);
-  change(context, files[2], (content) => content.fill(0xff, 0, 8));
+  change(files[2], (content) => content.fill(0xff, 0, 8));
   assert.throws(() => level.getSync(rowKey("n10000")), DamagedRead);
   const list = () => Array.fromAsync(pairsOf(level, rowRange("m1", "m11")));
   faults["cannot be opened"](files[1]);
-  await assert.rejects(list(), { code: "io_error" });
+  await assert.rejects(list(), /is missing/);
   await directory.close();
 });
 
-test("the end of a store has a table of its own, whose damage costs nothing", async (context) => {
-  const { options, directory, level } = await withTables(context, [rows("m", 10, bytes("v"))]);
+test("damage to the table with the end key of earlier releases costs nothing", async (context) => {
+  const tables = [[[endKey, bytes("v")]], rows("m", 10, bytes("v"))];
+  const { options, directory, level } = await withTables(context, tables);
   await level.tables.compact();
   await level.tables.rewrite(allKeys, [rowKey("m")]);
   await directory.close();
@@ -350,7 +367,6 @@ test("the end of a store has a table of its own, whose damage costs nothing", as
   writeFileSync(tablePath(level.path, end), "damage");
   const repaired = await DataDirectory.open(options);
   assert.deepEqual([repaired.damage.keys, repaired.damage.lost.all], [[], []]);
-  assert.ok(repaired.levels.state.getSync(endKey) !== undefined);
   await repaired.close();
 });
 

@@ -6,8 +6,13 @@ import { join } from "node:path";
 import { test, type TestContext } from "node:test";
 import { NodeId } from "../../cluster/types.ts";
 import { DataDirectory } from "../../storage/directory/data-directory.ts";
+import { pairsOf } from "../../storage/disk/database.ts";
+import { allKeys } from "../../storage/disk/key-ranges.ts";
+import { TableMap } from "../../storage/leveldb/table-map.ts";
+import { sizeOfFiles } from "../../server/telemetry/directory-size.ts";
 import type { LevelDatabase } from "../../storage/disk/level-database.ts";
 import { Level } from "../../storage/disk/level.ts";
+import { until } from "../support/eventually.ts";
 import { Prng } from "../support/prng.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 
@@ -15,6 +20,7 @@ import { temporaryDirectory } from "../support/temporary.ts";
 
 const rows = 20_000;
 const keyOf = (row: number): Buffer => Buffer.from(` user/${Math.imul(row, 2654435761) >>> 0}`);
+const users = { gte: Buffer.from(" user/"), lt: Buffer.from(" user0") };
 
 async function openStore(context: TestContext) {
   const path = join(await temporaryDirectory(context), "data");
@@ -69,10 +75,8 @@ test("reads of stored and of missing keys write nothing", async (context) => {
 test("reading ahead writes nothing either, and reads one block for a stored key", async (context) => {
   const { directory, level } = await layeredStore(context);
   const before = await compactedBytes(level);
-  directory.verifier.follow();
-  const { mock } = context.mock.method(fs, "openSync");
-  syncBuiltinESMExports();
-  context.after(syncBuiltinESMExports);
+  directory.reader.follow();
+  const { mock } = context.mock.method(TableMap.prototype, "handleOf");
   const asked = ["hasMany", "getMany", "iterator"].map((name) =>
     context.mock.method(Level.prototype, name),
   );
@@ -120,20 +124,69 @@ test("puts that read their old rows write no more than blind puts", async (conte
   assert.ok(Math.max(...written) < 1e6, String(written));
 });
 
-test("LevelDB is asked only for the keys in its write buffers", async (context) => {
+test("LevelDB is asked for no key and no range", async (context) => {
   const { directory, level } = await layeredStore(context);
   await write(level, [keyOf(1), keyOf(rows)]);
-  const { mock } = context.mock.method(Level.prototype, "getSync");
-  const readAll = () => {
-    mock.resetCalls();
-    for (let row = 0; row <= rows; row++) {
-      assert.ok(level.getSync(keyOf(row)) !== undefined);
-    }
-    return mock.calls.map((call) => call.arguments[0]);
-  };
-  assert.deepEqual(readAll(), [keyOf(1), keyOf(rows)]);
+  const asked = ["getSync", "iterator"].map((name) => context.mock.method(Level.prototype, name));
+  for (let row = 0; row <= rows; row++) {
+    assert.ok(level.getSync(keyOf(row)) !== undefined);
+  }
+  assert.equal((await Array.fromAsync(pairsOf(level, users))).length, rows + 1);
+  assert.deepEqual(
+    asked.map(({ mock }) => mock.callCount()),
+    [0, 0],
+  );
+  await directory.close();
+});
+
+test("a scan keeps the replaced tables of its own range, until it is closed", async (context) => {
+  const { directory, level } = await layeredStore(context);
+  const kept = () => readdirSync(join(level.path, "held")).length - level.tables.list().length;
+  const scans = [users, users, { gte: Buffer.from("x"), lt: allKeys.lt }].map((it) =>
+    level.iterate(it),
+  );
+  await level.tables.compact();
   await level.tables.flush();
-  assert.deepEqual(readAll(), []);
+  const [tables, bytes] = [kept(), await sizeOfFiles(level.path)];
+  assert.ok(tables >= 4);
+  await scans[0].close();
+  assert.equal((await scans[1].next(100)).length, 100);
+  assert.equal(kept(), tables);
+  await scans[1].close();
+  await until("the tables are deleted", () => kept() === 0);
+  assert.ok((await sizeOfFiles(level.path)) < 0.7 * bytes);
+  await scans[2].close();
+  await directory.close();
+});
+
+test("a scan lets other work run behind many deleted keys, and on a cold disk", async (context) => {
+  const { directory, level } = await layeredStore(context);
+  const batch = level.batch();
+  Array.from({ length: rows }, (_, row) => batch.del(keyOf(row)));
+  await batch.write(false);
+  // Each look at the clock takes a millisecond.
+  let nowMs = performance.now();
+  context.mock.method(performance, "now", () => nowMs++);
+  for (const [isCold, reverse] of [
+    [false, false],
+    [false, true],
+    [true, false],
+    [true, true],
+  ]) {
+    context.mock.getter(level.readAhead, "isCold", () => isCold);
+    const { mock } = context.mock.method(TableMap.prototype, "handleOf");
+    const iterator = level.iterate(users, { reverse });
+    let [passes, pairs] = [0, null];
+    void iterator.next(1).then((found) => (pairs = found));
+    for (; pairs === null; passes++) {
+      await new Promise(setImmediate);
+    }
+    assert.deepEqual(pairs, []);
+    assert.ok(passes > rows / 200, `${passes} passes`);
+    assert.equal(mock.callCount() > 0, isCold, "blocks are read ahead");
+    mock.restore();
+    await iterator.close();
+  }
   await directory.close();
 });
 
@@ -151,8 +204,8 @@ test("on a busy machine, replaced tables do not pile up, and reads do not look a
     const written = write(level, keys, 4000);
     Atomics.wait(sleeper, 0, 0, 5);
     await written;
-    directory.verifier.follow();
-    const links = readdirSync(join(level.path, "held")).length;
+    directory.reader.follow();
+    const links = fs.globSync(join(level.path, "held/*")).length;
     replacedMax = Math.max(replacedMax, links - level.tables.list().length);
     level.getSync(keyOf(rows));
     mock.resetCalls();

@@ -80,7 +80,7 @@ function spy(context: TestContext, observe: Observer, prepare = (): unknown => n
 
 test("the binding is the one whose source was read", () => {
   const advice =
-    "check level.ts, level-moment.ts and level-cursor.ts against the new source, and then change this test";
+    "check level-moment.ts, level-iterator.ts and state-reader.ts against the new source, and then change this test";
   assert.deepEqual(bindingOf(root), tested, advice);
   const source = readFileSync(require.resolve("classic-level/binding.cc"), "utf8");
   // Iterators, `get`, `has` and `getMany` open a snapshot unless they are given one.

@@ -3,7 +3,7 @@ import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, it } from "node:test";
-import { LevelDatabase } from "../../storage/disk/level-database.ts";
+import { openWithReader } from "../support/temporary.ts";
 import { make, ShardHarness } from "../support/shard-harness.ts";
 import { recomputeDigest } from "../support/rows.ts";
 
@@ -11,7 +11,7 @@ const directory = await mkdtemp(join(tmpdir(), "flotilla-snapshots-"));
 after(() => rm(directory, { recursive: true, force: true }));
 
 it("A snapshot that begins while a turn is being written contains exactly the state at one applied index", async () => {
-  const database = await LevelDatabase.open(join(directory, "db"), { createIfMissing: true });
+  const database = await openWithReader(join(directory, "db"));
   const source = await ShardHarness.create({}, database);
   const target = await ShardHarness.create();
   for (let round = 0; round < 300; round++) {

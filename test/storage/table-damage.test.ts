@@ -3,7 +3,7 @@ import { createHash, randomBytes } from "node:crypto";
 import fs, { readFileSync } from "node:fs";
 import { cp, open, readdir, readFile } from "node:fs/promises";
 import { syncBuiltinESMExports } from "node:module";
-import { join } from "node:path";
+import { basename, join } from "node:path";
 import { test, type TestContext } from "node:test";
 import { NodeId } from "../../cluster/types.ts";
 import { DataDirectory } from "../../storage/directory/data-directory.ts";
@@ -142,21 +142,12 @@ test("every read is verified, however busy the store is", async (context) => {
   await directory.close();
 });
 
-test("the blocks of a range are verified again after a second, and at once if a seal fails", async (context) => {
-  let nowMs = performance.now();
-  context.mock.method(performance, "now", () => nowMs);
-  for (const trigger of ["time", "seal"]) {
-    const { directory, level, path } = await twoTables(context);
-    nowMs += 1000;
-    await keysIn(level, all);
-    await flip(path, (await readFile(path)).indexOf(valueOf("1 57", false)));
-    nowMs += 999;
-    await keysIn(level, all);
-    nowMs += trigger === "time" ? 2 : 0;
-    const read = async () => (trigger === "time" ? keysIn(level, all) : level.suspect(keyOf(57)));
-    await assert.rejects(read, DamagedRead);
-    await directory.close();
-  }
+test("each scan verifies its blocks, however recently another one has", async (context) => {
+  const { directory, level, path } = await twoTables(context);
+  await keysIn(level, all);
+  await flip(path, (await readFile(path)).indexOf(valueOf("1 57", false)));
+  await assert.rejects(keysIn(level, all), DamagedRead);
+  await directory.close();
 });
 
 test("a key is taken from the bytes that were verified", async (context) => {
@@ -214,7 +205,7 @@ test("only the damaged block is lost, even if it cannot be uncompressed", async 
 
 test("damage that a compaction has copied stays an error, also after a restart", async (context) => {
   const { options, directory, level, path } = await twoTables(context);
-  directory.verifier.follow();
+  directory.reader.follow();
   await flip(path, (await readFile(path)).indexOf(valueOf("1 57", false)) - 9, 6);
   await level.tables.compact();
   assert.throws(() => level.getSync(keyOf(57)), DamagedRead);
@@ -230,7 +221,7 @@ test("a filter that is damaged after its first use hides no key", async (context
   context.mock.method(performance, "now", () => nowMs);
   for (let back = 30; back < 60; back += 10) {
     const { directory, level, expected, path } = await twoTables(context);
-    // The verifier and LevelDB have both loaded the table before the damage.
+    // The reader and LevelDB have both loaded the table before the damage.
     assert.ok(level.getSync(keyOf(0)) !== undefined);
     const bytes = await readFile(path);
     await using file = await open(path, "r+");
@@ -249,15 +240,14 @@ test("a filter that is damaged after its first use hides no key", async (context
 });
 
 test("a footer that is damaged after the table's first use spoils no list and no compaction", async (context) => {
-  for (const read of [(level) => keysIn(level, all), (level) => level.tables.compact()]) {
-    const { directory, level, path } = await twoTables(context);
-    assert.ok(level.getSync(keyOf(0)) !== undefined);
-    // LevelDB reads the footer whenever it opens the table.
-    await flip(path, (await readFile(path)).length - footerBytes + 3);
-    await unlessDamaged(() => read(level));
-    assert.throws(() => level.getSync(keyOf(0)), DamagedRead);
-    await directory.close();
-  }
+  const { directory, level, expected, path } = await twoTables(context);
+  assert.ok(level.getSync(keyOf(0)) !== undefined);
+  await flip(path, (await readFile(path)).length - footerBytes + 3);
+  assert.equal((await keysIn(level, all)).length, expected.size);
+  // LevelDB reads the footer whenever it opens the table.
+  await level.tables.compact();
+  assert.throws(() => level.getSync(keyOf(0)), DamagedRead);
+  await directory.close();
 });
 
 test("an iterator notices damage to a table that a compaction has replaced", async (context) => {
@@ -265,7 +255,8 @@ test("an iterator notices damage to a table that a compaction has replaced", asy
   const iterator = level.iterate(all);
   await level.tables.compact();
   // The type of the record changes from a value to a deletion.
-  await flip(path, (await readFile(path)).indexOf(valueOf("1 57", false)) - 8);
+  const link = join(level.path, "held", String(Number(basename(path, ".ldb"))));
+  await flip(link, (await readFile(link)).indexOf(valueOf("1 57", false)) - 8);
   await assert.rejects(iterator.next(rows), DamagedRead);
   await iterator.close();
   await directory.close();
@@ -273,9 +264,9 @@ test("an iterator notices damage to a table that a compaction has replaced", asy
 
 test("damage that a compaction has copied just before a crash is found", async (context) => {
   const { options, directory, level, path } = await twoTables(context);
-  directory.verifier.follow();
+  directory.reader.follow();
   await flip(path, (await readFile(path)).indexOf(valueOf("1 57", false)) - 8);
-  const { mock } = context.mock.method(directory.verifier, "idle", async () => {});
+  const { mock } = context.mock.method(directory.reader, "idle", async () => {});
   await level.tables.compact();
   const crashed = { ...options, path: `${options.path}-crashed` };
   await cp(options.path, crashed.path, { recursive: true });
@@ -320,7 +311,8 @@ for (const [what, tables, damaged, bit, options] of [
     const { directory, level, file } = await withTables(context, tables);
     await flip(file, readFileSync(file).indexOf(damaged), bit);
     const iterator = level.iterate({ gte: Buffer.from(" m/"), lt: Buffer.from(" m0") }, options);
-    await assert.rejects(iterator.next(10), DamagedRead);
+    const keys = (await iterator.next(10)).map(([key]) => String(key));
+    assert.deepEqual(keys.sort(), [" m/1", " m/3"]);
     await iterator.close();
     await directory.close();
   });
@@ -338,12 +330,12 @@ test("the measuring of a deleted row verifies its block, too", async (context) =
 
 test("copied damage that cannot be recorded stops the node, and is found at the next start", async (context) => {
   const { options, directory, level, path } = await twoTables(context);
-  directory.verifier.follow();
+  directory.reader.follow();
   await flip(path, (await readFile(path)).indexOf(valueOf("1 57", false)) - 8);
   context.mock.method(directory.damage, "copied", () => assert.fail("ENOSPC"));
   await level.tables.compact();
   assert.throws(() => level.getSync(keyOf(57)), DamagedRead);
-  assert.throws(() => directory.verifier.tick(), { code: "disk_full" });
+  assert.throws(() => directory.reader.tick(), { code: "disk_full" });
   await directory.close();
   await assert.rejects(DataDirectory.open(options), /earlier damage has destroyed keys/);
 });
@@ -382,7 +374,7 @@ for (const [call, code] of failingCalls) {
         fail();
       }
       const { options, directory, level, expected, path } = await twoTables(context);
-      directory.verifier.follow();
+      directory.reader.follow();
       if (isDamaged) {
         await flip(path, (await readFile(path)).indexOf(valueOf("1 57", false)) - 9, 6);
       }
@@ -395,7 +387,7 @@ for (const [call, code] of failingCalls) {
         assert.throws(() => level.getSync(keyOf(57)), DamagedRead);
       }
       if (!isLinking) {
-        assert.throws(() => directory.verifier.tick(), new RegExp(code));
+        assert.throws(() => directory.reader.tick(), new RegExp(code));
       }
       await directory.close();
       if (isDamaged) {

@@ -46,18 +46,6 @@ test("a flush is read at once, although a compaction before it waits", async () 
   assert.equal(tables.levels.get(3).level, 1);
 });
 
-test("a range is verified in the tables between two waiting compactions, too", async () => {
-  const { tables, add } = slowTables();
-  add([tableOf(1, 1)], []);
-  add([tableOf(2, 1)], [tableOf(1, 1)]);
-  add([tableOf(3, 1)], [tableOf(2, 1)]);
-  const inputsIn = (gte: string, lt: string) =>
-    tables.inputsAround({ gte: Buffer.from(gte), lt: Buffer.from(lt) }).map(({ number }) => number);
-  assert.deepEqual([inputsIn("m", "n"), inputsIn("{", "}")], [[1, 2], [1]]);
-  await tables.idle();
-  assert.deepEqual(inputsIn("m", "n"), []);
-});
-
 test("a caller waits only for the compactions before its call", async () => {
   const { tables, add, released } = slowTables();
   add([tableOf(0, 1)], []);

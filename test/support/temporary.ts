@@ -1,10 +1,12 @@
 import assert from "node:assert/strict";
-import { mkdtemp, readdir, readFile, rm } from "node:fs/promises";
+import { mkdir, mkdtemp, readdir, readFile, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type { TestContext } from "node:test";
 import type { Database } from "../../storage/disk/database.ts";
-import { LevelDatabase } from "../../storage/disk/level-database.ts";
+import { LevelDatabase, type LevelDatabaseOptions } from "../../storage/disk/level-database.ts";
+import { LostRanges } from "../../storage/disk/lost-ranges.ts";
+import { TableReader } from "../../storage/leveldb/table-reader.ts";
 
 /** A test, or a drill, which cleans up at its end. */
 export interface Owner {
@@ -18,10 +20,26 @@ export async function temporaryDirectory(context: Owner): Promise<string> {
   return path;
 }
 
+/** Opens a LevelDB that is read like the state of a node. */
+export async function openWithReader(
+  store: string,
+  options: LevelDatabaseOptions = { createIfMissing: true },
+): Promise<LevelDatabase> {
+  await mkdir(store, { recursive: true });
+  const damage = { lost: new LostRanges(), copied: () => {} };
+  const reader = new TableReader({ store, damage, copyBytesMax: 8e6, filesMax: 16, onSplit() {} });
+  const database = await LevelDatabase.open(store, { ...options, reader });
+  await reader.attach();
+  return database;
+}
+
 /** Opens a LevelDB that is closed and removed at the end of the test. */
-export async function temporaryLevel(context: TestContext): Promise<Database> {
+export async function temporaryLevel(
+  context: TestContext,
+  open = openWithReader,
+): Promise<Database> {
   const path = await temporaryDirectory(context);
-  const database = await LevelDatabase.open(join(path, "store"), { createIfMissing: true });
+  const database = await open(join(path, "store"), { createIfMissing: true });
   context.after(() => database.close());
   return database;
 }

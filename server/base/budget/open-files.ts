@@ -18,8 +18,8 @@ export interface FilePlan {
 
 /** Number of files that clients cannot use, unless this is more than half of all files. */
 const reservedMax = 2000;
-/** Number of tables that LevelDB maps into memory. Only further tables need an open file. */
-const mappedTablesMax = 1000;
+/** Number of open tables whose files are among the reserved ones. */
+const reservedTables = 16;
 /** Limit of open files from which an eighth is kept for tables, and the most that is kept. */
 const tableFiles = { filesMin: 16_384, max: 50_000 };
 const retryAfterMs = 1000;
@@ -38,7 +38,7 @@ export function planFiles(filesMax: number = openFilesMax()): FilePlan {
   const acceptedMax = Math.floor(0.75 * reserved) - headroom;
   return {
     headroom,
-    tablesMax: mappedTablesMax + forTables,
+    tablesMax: reservedTables + forTables,
     connectionsMax,
     clientConnectionsMax: Math.floor(connectionsMax / 2),
     peerPort: { strangersMax, acceptedMax },

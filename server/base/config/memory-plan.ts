@@ -19,18 +19,14 @@ export interface MemoryPlan {
   readonly rowCacheBytes: number;
   /**
    * Maximum size of a write buffer of the state. That of the log has half of it. LevelDB has two of
-   * each while it flushes, and a backup or a transfer keeps the state's buffers of its moment.
+   * each while it flushes. The reader has a copy of the state's, and a backup or a transfer keeps
+   * the copies of its moment.
    */
   readonly stateBufferBytesMax: number;
-  /** Size of LevelDB's cache for uncompressed blocks of the state. */
-  readonly blockCacheBytes: number;
-  /**
-   * Number of open tables of the state. Each holds 2 MiB, and needs about 20 KiB for its index and
-   * its filter. Listing keys of a closed table takes ten times as long.
-   */
+  /** Number of tables of the state that stay open. Each holds 2 MiB. */
   readonly openTablesMax: number;
-  /** Maximum size of the verifier's copies of the indexes and filters of all tables. */
-  readonly verifierBytes: number;
+  /** Maximum size of the copies of the indexes and filters of all tables. */
+  readonly indexBytesMax: number;
   /**
    * Size of the recent changes that all shards together keep for watches. Without watches, they
    * keep a third of this size.
@@ -74,9 +70,8 @@ export function planMemory(budgetBytes: number): MemoryPlan {
     deadlineBytesMax: part(128 * MiB),
     rowCacheBytes: part(32 * MiB),
     stateBufferBytesMax: part(32 * MiB),
-    blockCacheBytes: part(8 * MiB),
     openTablesMax: part(3000),
-    verifierBytes: part(144 * MiB),
+    indexBytesMax: part(144 * MiB),
     watchHistoryBytes: part(32 * MiB),
     logRetainedBytes: part(6 * MiB),
     uncommittedBytesMax: part(16 * MiB, 9 * MiB),

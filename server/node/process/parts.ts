@@ -78,9 +78,8 @@ export async function openParts(
     clusterId: null,
     peers: config.initialCluster.keys(),
     stateBufferBytesMax: config.stateBufferBytesMax,
-    cacheBytes: config.blockCacheBytes,
-    openFilesMax: Math.min(config.openTablesMax, planFiles().tablesMax),
-    verifierBytes: config.verifierBytes,
+    openTablesMax: Math.min(config.openTablesMax, planFiles().tablesMax),
+    indexBytesMax: config.indexBytesMax,
     progress,
     findRunning,
     onMended: (store, keys) =>

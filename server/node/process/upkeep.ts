@@ -84,7 +84,7 @@ export class DiskUpkeep {
     this.#scrubber = new Scrubber({
       config,
       async *pass() {
-        yield* scrubTables(directory.levels.state, directory.verifier);
+        yield* scrubTables(directory.levels.state, directory.reader);
         yield* scrubTables(directory.levels.log);
         yield* scrubPayloads(directory.payloads);
       },
@@ -119,8 +119,8 @@ export class DiskUpkeep {
       return;
     }
     this.#running ??= Promise.all([this.compactions.run(signal), this.#scrubber.run()]);
-    const { verifier, damage } = this.#parts.directory;
-    verifier.tick();
+    const { reader, damage } = this.#parts.directory;
+    reader.tick();
     for (const { why, gte, lt } of damage.lost.all.slice(this.#reported)) {
       this.#scrubber.report({ why, keys: [{ gte, lt }] }, "stored rows are damaged");
       this.#reported += 1;
@@ -219,7 +219,7 @@ export class DiskUpkeep {
     return voters;
   }
 
-  /** Makes reads refuse the rows whose values are damaged. The verifier does that for tables. */
+  /** Makes reads refuse the rows whose values are damaged. The reader does that for tables. */
   #loseValues({ why, rows = [] }: FoundDamage): void {
     const { damage } = this.#parts.directory;
     damage.isFound = true;

@@ -248,7 +248,7 @@ export class Queues {
   ): Promise<void> {
     const search = { position: start.frontier, written: [] };
     const from = Buffer.from(start.frontier, "latin1");
-    const scan = this.#options.store.scan(stateTable.keys, from, end, undefined, { firstCount });
+    const scan = this.#options.store.scan(stateTable.keys, from, end);
     start.searches.add(search);
     try {
       for (let count = firstCount; ; count = Math.min(rowsMax, 2 * count)) {

@@ -20,7 +20,7 @@ type DiskWrite = (changes: Changes, sync: boolean, done: (error: Error | null) =
 /** A MemoryDatabase whose writes take time, and may be lost when the process ends. */
 export class SimulatedDatabase implements Database {
   readonly lost = new LostRanges();
-  /** Damaged blocks. They become `lost` when a read meets them, as with `TableVerifier`. */
+  /** Damaged blocks. They become `lost` when a read meets them, as with `TableReader`. */
   readonly #damaged: KeyRange[] = [];
   readonly #toDisk: DiskWrite;
   readonly #memory: MemoryDatabase;

@@ -31,18 +31,18 @@ test("the compact index finds the first block whose bound is not below a key", a
   );
 });
 
-test("the verifier stays within its memory, which suffices for the size in the manual", async (context) => {
+test("the reader stays within its memory, which suffices for the size in the manual", async (context) => {
   const path = join(await temporaryDirectory(context), "data");
   const options = { path, nodeId: NodeId("n1"), clusterId: null };
   const keyOf = (row: number) =>
     Buffer.from(` \0\0\0\x01\0\0\0\x01\x01users/${100_000_000 + row}/${10_000_000 + row}`);
   const rows = 50_000;
-  const copyBytesWith = async (verifierBytes: number) => {
-    const directory = await DataDirectory.open({ ...options, verifierBytes });
+  const copyBytesWith = async (indexBytesMax: number) => {
+    const directory = await DataDirectory.open({ ...options, indexBytesMax });
     for (let row = 0; row < rows; row += 1000) {
       assert.ok(directory.levels.state.getSync(keyOf(row)) !== undefined);
     }
-    const { copyBytes } = directory.verifier;
+    const { copyBytes } = directory.reader;
     await directory.close();
     return copyBytes;
   };
@@ -59,8 +59,8 @@ test("the verifier stays within its memory, which suffices for the size in the m
   await directory.close();
 
   // The store and the budget are a scale model of 7.5 GB and 1 GiB.
-  const { verifierBytes } = planMemory((2 ** 30 * bytes) / 7.5e9);
+  const { indexBytesMax } = planMemory((2 ** 30 * bytes) / 7.5e9);
   const needed = await copyBytesWith(Infinity);
-  assert.ok(needed <= verifierBytes, `${needed} of ${verifierBytes}`);
+  assert.ok(needed <= indexBytesMax, `${needed} of ${indexBytesMax}`);
   assert.ok((await copyBytesWith(needed / 2)) <= needed / 2);
 });
