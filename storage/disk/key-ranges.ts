@@ -56,3 +56,8 @@ export function compareParts(
   }
   return end - start - (otherEnd - otherStart);
 }
+
+/** Like `Buffer.compare`, whose native call costs more than comparing two short keys. */
+export function compareKeys(one: Uint8Array, other: Uint8Array): number {
+  return compareParts(one, 0, one.length, other, 0, other.length);
+}

@@ -1,20 +1,26 @@
 import type { KeyRange } from "./database.ts";
 import type { LostRanges } from "./lost-ranges.ts";
 
+const noBytes: Buffer = Buffer.alloc(0);
+
 /**
  * Visits the keys that one source has in a range, each with its newest version. It shares its
  * memory with later cursors, so it is valid only in the synchronous step that has made it.
  */
-export interface RowCursor {
-  /** Moves to the first or the next key. Returns false at the end of the range. */
-  next(): boolean;
-  readonly keyIn: Buffer;
-  readonly keyAt: number;
-  readonly keyEnd: number;
-  readonly valueIn: Buffer;
-  readonly valueAt: number;
+export class RowCursor {
+  keyIn = noBytes;
+  keyAt = 0;
+  keyEnd = 0;
+  valueIn = noBytes;
+  valueAt = 0;
   /** -1 for a deletion. */
-  readonly valueEnd: number;
+  valueEnd = 0;
+  /** Moves to the first or the next key. Returns false at the end of the range. */
+  readonly next: () => boolean;
+
+  constructor(next: () => boolean) {
+    this.next = next;
+  }
 }
 
 /** The part of a scan that is still to be read, and its direction. */

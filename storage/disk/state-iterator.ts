@@ -2,7 +2,7 @@ import { setImmediate as nextPass } from "node:timers/promises";
 import { CursorMerge } from "./cursor-merge.ts";
 import type { DatabaseIterator, DatabasePair, IterateOptions, KeyRange } from "./database.ts";
 import { StoreFailure } from "./failure.ts";
-import { compareParts, keyAfter } from "./key-ranges.ts";
+import { compareKeys, keyAfter } from "./key-ranges.ts";
 import { type LostRanges, overlaps } from "./lost-ranges.ts";
 import type { ReadAhead } from "./read-ahead.ts";
 import type { RowCursor, ScanRest, TableScan } from "./row-sources.ts";
@@ -173,7 +173,7 @@ function partUpTo({ gte, lt, isReverse }: ScanRest, key: Uint8Array): KeyRange {
 }
 
 function restOf(gte: Uint8Array, lt: Uint8Array, isReverse: boolean): ScanRest | null {
-  return compareParts(gte, 0, gte.length, lt, 0, lt.length) < 0 ? { gte, lt, isReverse } : null;
+  return compareKeys(gte, lt) < 0 ? { gte, lt, isReverse } : null;
 }
 
 function restAfter({ gte, lt, isReverse }: ScanRest, key: Uint8Array): ScanRest | null {

@@ -1,6 +1,6 @@
 import { randomInt } from "node:crypto";
 import { compareParts } from "./key-ranges.ts";
-import type { RowCursor, ScanRest } from "./row-sources.ts";
+import { RowCursor, type ScanRest } from "./row-sources.ts";
 
 const chunkBytes = 256 * 1024;
 /** Receives the rows of all batches. Bytes are only appended, and so never change. */
@@ -98,37 +98,21 @@ export class WriteBuffer {
 
   /** Returns a cursor for a moment whose keys are in order. */
   cursor(moment: number, { gte, lt, isReverse }: ScanRest): RowCursor {
-    const start = this.#find(isReverse ? lt : gte);
-    const end = this.#find(isReverse ? gte : lt);
-    const cursor = { ...noRow, next: (): boolean => false };
-    let { leaf, index } = start;
-    // The place of a key is the gap before it, so the two directions take it at different times.
-    const take = (): number => {
-      if (isReverse && index === 0) {
-        index = this.#leaves[--leaf]?.length ?? 0;
-      }
-      const keys = this.#leaves[leaf] ?? [];
-      const key = keys[isReverse ? --index : index++] ?? 0;
-      if (index === keys.length && leaf + 1 < this.#leaves.length) {
-        leaf += 1;
-        index = 0;
-      }
-      return key;
-    };
-    cursor.next = (): boolean => {
-      while (leaf !== end.leaf || index !== end.index) {
-        const key = take();
-        if (key <= moment) {
-          this.#show(cursor, key, moment);
+    const low = this.#find(gte);
+    const high = this.#find(lt);
+    const cursor: RowCursor = new RowCursor(() => {
+      while (low.leaf !== high.leaf || low.index !== high.index) {
+        if (this.#show(cursor, takeKey(this.#leaves, low, high, isReverse), moment)) {
           return true;
         }
       }
       return false;
-    };
+    });
     return cursor;
   }
 
-  #show(row: typeof noRow, key: number, moment: number): void {
+  /** Returns false if the key is newer than the moment. */
+  #show(row: RowCursor, key: number, moment: number): boolean {
     let version = this.#read(key, field.newest);
     while (version > moment) {
       version = this.#read(version, field.older);
@@ -140,6 +124,7 @@ export class WriteBuffer {
     row.valueIn = row.keyIn;
     row.valueAt = row.keyEnd;
     row.valueEnd = valueBytes < 0 ? -1 : row.keyEnd + valueBytes;
+    return version > 0;
   }
 
   #add(bytes: Buffer, at: number, keyBytes: number, valueBytes: number): void {
@@ -163,18 +148,12 @@ export class WriteBuffer {
   }
 
   #enlarge(): void {
-    const slots = new Int32Array(2 * this.#slots.length);
-    const mask = slots.length - 1;
-    for (let version = 1; version <= this.versions; version++) {
-      if (this.#read(version, field.older) === 0) {
-        let slot = this.#read(version, field.hash) & mask;
-        while (slots[slot] !== 0) {
-          slot = (slot + 1) & mask;
-        }
-        slots[slot] = version;
-      }
+    const keys = this.#slots.filter((key) => key > 0);
+    this.#slots = new Int32Array(2 * this.#slots.length);
+    for (const key of keys) {
+      // No key is empty, so this finds a free slot.
+      this.#slots[this.#slotOf(this.#read(key, field.hash), chunk, 0, 0)] = key;
     }
-    this.#slots = slots;
   }
 
   /** Returns the slot that has a key, or the free one to which it belongs. */
@@ -206,7 +185,7 @@ export class WriteBuffer {
   }
 
   /** Returns the place of the first key that is not below the given one. */
-  #find(bytes: Uint8Array, at = 0, end = bytes.length): { leaf: number; index: number } {
+  #find(bytes: Uint8Array, at = 0, end = bytes.length): Place {
     const leaves = this.#leaves;
     let leaf = 0;
     for (let high = leaves.length - 1; leaf < high;) {
@@ -241,12 +220,29 @@ export class WriteBuffer {
   }
 
   #chunkOf(version: number): Buffer {
-    return this.#chunks[this.#read(version, field.chunk)] ?? noRow.keyIn;
+    return this.#chunks[this.#read(version, field.chunk)] ?? chunk;
   }
 }
 
-const noBytes: Buffer = Buffer.alloc(0);
-const noRow = { keyIn: noBytes, keyAt: 0, keyEnd: 0, valueIn: noBytes, valueAt: 0, valueEnd: 0 };
+/** The gap before a key of a leaf. Only the last leaf has one after its keys. */
+interface Place {
+  leaf: number;
+  index: number;
+}
+
+/** Returns the first key between two places, or the last one, and moves that place past it. */
+function takeKey(leaves: readonly number[][], low: Place, high: Place, isLast: boolean): number {
+  if (isLast) {
+    high.index ||= leaves[--high.leaf]?.length ?? 0;
+    return leaves[high.leaf]?.[--high.index] ?? 0;
+  }
+  const key = leaves[low.leaf]?.[low.index++] ?? 0;
+  if (low.index === leaves[low.leaf]?.length && low.leaf + 1 < leaves.length) {
+    low.leaf += 1;
+    low.index = 0;
+  }
+  return key;
+}
 
 function hashOf(bytes: Uint8Array, at: number, end: number): number {
   let hash = hashSeed;

@@ -1,5 +1,6 @@
 import type { StoreFailure } from "../disk/failure.ts";
 import { compareParts } from "../disk/key-ranges.ts";
+import type { RowCursor } from "../disk/row-sources.ts";
 import { LittleEndianReader, sequenceBytes } from "./level-encoding.ts";
 
 /** A record of a block. In a block of data, `key` is an internal key. */
@@ -24,56 +25,21 @@ export function* recordsOfBlock(
   }
 }
 
-/**
- * Returns a copy of the newest value of a key in an uncompressed block. Returns null if its newest
- * record is a deletion, and undefined if the block has no record of it.
- */
-export function findInBlock(
-  bytes: Uint8Array,
-  key: Uint8Array,
-  malformed: () => StoreFailure,
-): Uint8Array | null | undefined {
-  const reader = recordsIn(bytes, malformed);
-  // The keys are not put together. It suffices to know how many bytes of a record's key are those
-  // of `key`, and which byte follows `key`'s length: in a record of `key`, that is its type.
-  let matched = 0;
-  let type = 0;
-  while (reader.remaining > 0) {
-    const sharedBytes = reader.varint();
-    const keyBytes = sharedBytes + reader.varint();
-    const valueBytes = reader.varint();
-    const start = reader.offset - sharedBytes;
-    reader.skip(keyBytes - sharedBytes + valueBytes);
-    if (sharedBytes <= matched) {
-      const end = Math.min(keyBytes, key.length);
-      matched = sharedBytes;
-      while (matched < end && bytes[start + matched] === key[matched]) {
-        matched += 1;
-      }
-      type = bytes[start + key.length] ?? 0;
-    }
-    if (matched === key.length && keyBytes === key.length + sequenceBytes) {
-      return type === 0 ? null : Buffer.from(bytes.subarray(start + keyBytes, reader.offset));
-    }
-  }
-  return undefined;
-}
-
 /** The keys of one block, each with its newest version there. It is used for many blocks. */
 export class BlockRows {
   /** Room for a block as it is stored, and for its uncompressed form. */
   readonly stored = Buffer.allocUnsafeSlow(32 * 1024);
   readonly unpacked = Buffer.allocUnsafeSlow(32 * 1024);
-  content: Buffer = this.unpacked;
-  keys: Buffer = Buffer.allocUnsafeSlow(8 * 1024);
-  /** For each row, the start and end of its key in `keys` and of its value in `content`. */
-  readonly places: number[] = [];
+  #content: Buffer = this.unpacked;
+  #keys: Buffer = Buffer.allocUnsafeSlow(8 * 1024);
+  /** For each row, the start and end of its key in `#keys` and of its value in `#content`. */
+  readonly #places: number[] = [];
   count = 0;
 
   /** Takes the rows of an uncompressed block. The value of a deletion ends at -1. */
   decode(content: Buffer, malformed: () => StoreFailure): void {
     const reader = recordsIn(content, malformed);
-    const { places } = this;
+    const places = this.#places;
     let count = 0;
     // The record before, including its sequence number.
     let before = 0;
@@ -84,10 +50,10 @@ export class BlockRows {
       const valueBytes = reader.varint();
       const start = reader.offset - sharedBytes;
       reader.skip(keyBytes - sharedBytes + valueBytes);
-      if (at + keyBytes > this.keys.length) {
-        this.keys = Buffer.concat([this.keys], 2 * (at + keyBytes));
+      if (at + keyBytes > this.#keys.length) {
+        this.#keys = Buffer.concat([this.#keys], 2 * (at + keyBytes));
       }
-      const { keys } = this;
+      const keys = this.#keys;
       for (let i = 0; i < sharedBytes; i++) {
         keys[at + i] = keys[before + i] ?? 0;
       }
@@ -109,18 +75,38 @@ export class BlockRows {
       before = at;
       at += keyBytes;
     }
-    this.content = content;
+    this.#content = content;
     this.count = count;
+  }
+
+  /** Points a cursor to a row. */
+  show(row: number, cursor: RowCursor): void {
+    const places = this.#places;
+    cursor.keyIn = this.#keys;
+    cursor.keyAt = places[4 * row] ?? 0;
+    cursor.keyEnd = places[4 * row + 1] ?? 0;
+    cursor.valueIn = this.#content;
+    cursor.valueAt = places[4 * row + 2] ?? 0;
+    cursor.valueEnd = places[4 * row + 3] ?? 0;
+  }
+
+  /** Returns a copy of a key's value, null for a deletion, and undefined if it has no row. */
+  get(key: Uint8Array): Uint8Array | null | undefined {
+    const row = this.find(key);
+    const [keyAt = 0, keyEnd = 0, at, end = 0] = this.#places.slice(4 * row, 4 * row + 4);
+    if (row === this.count || compareParts(this.#keys, keyAt, keyEnd, key, 0, key.length) !== 0) {
+      return undefined;
+    }
+    return end < 0 ? null : Buffer.from(this.#content.subarray(at, end));
   }
 
   /** Returns the first row whose key is not below `key`, or `count`. */
   find(key: Uint8Array): number {
-    const { keys, places } = this;
     let low = 0;
     for (let high = this.count; low < high;) {
       const middle = (low + high) >>> 1;
-      const at = places[4 * middle] ?? 0;
-      if (compareParts(keys, at, places[4 * middle + 1] ?? 0, key, 0, key.length) < 0) {
+      const at = this.#places[4 * middle] ?? 0;
+      if (compareParts(this.#keys, at, this.#places[4 * middle + 1] ?? 0, key, 0, key.length) < 0) {
         low = middle + 1;
       } else {
         high = middle;

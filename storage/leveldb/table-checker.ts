@@ -2,6 +2,7 @@ import { open } from "node:fs/promises";
 import { join } from "node:path";
 import { StoreFailure } from "../disk/failure.ts";
 import type { TableFile } from "../disk/level-tables.ts";
+import { recordsOfBlock } from "./level-block.ts";
 import { LittleEndianReader, snappyUncompress } from "./level-encoding.ts";
 import { checksumOf } from "./level-log.ts";
 import { damagedFile, readStoreFile } from "./level-manifest.ts";
@@ -120,40 +121,29 @@ export function checkBlock(
   }
 }
 
-/** Returns the verified content of a block. `bytes` are those of the file from offset `base` on. */
-export function readBlock(bytes: Buffer, handle: BlockHandle, path: string, base = 0): Uint8Array {
-  checkBlock(bytes, handle, path, base);
-  const start = handle.offset - base;
-  return unpackBlock(bytes.subarray(start), handle.size, path);
-}
-
 /**
- * Like `readBlock` for the block at the start of `stored`, but ignores its checksum.
+ * Returns the verified content of a block. `bytes` are those of the file from offset `base` on.
  *
  * @param room receives a compressed block, if it is large enough
  */
-export function unpackBlock(stored: Buffer, size: number, path: string, room?: Buffer): Buffer {
-  const content = stored.subarray(0, size);
-  return stored[size] === 1
+export function readBlock(
+  bytes: Buffer,
+  handle: BlockHandle,
+  path: string,
+  base = 0,
+  room?: Buffer,
+): Buffer {
+  checkBlock(bytes, handle, path, base);
+  const end = handle.offset - base + handle.size;
+  const content = bytes.subarray(handle.offset - base, end);
+  return bytes[end] === 1
     ? snappyUncompress(content, () => damagedFile(path, "a block cannot be uncompressed"), room)
     : content;
 }
 
 /** Returns the positions of the blocks that an index block lists. */
-export function* blockHandles(
-  block: Uint8Array,
-  malformed: () => StoreFailure,
-): Generator<BlockHandle> {
-  if (block.length < 4) {
-    throw malformed();
-  }
-  const restarts = Buffer.from(block).readUInt32LE(block.length - 4);
-  const reader = new LittleEndianReader(block.subarray(0, -4 - 4 * restarts), malformed);
-  while (reader.remaining > 0) {
-    reader.varint(); // number of bytes shared with the previous key
-    const keyBytes = reader.varint();
-    const valueBytes = reader.varint();
-    reader.skip(keyBytes);
-    yield new LittleEndianReader(reader.take(valueBytes), malformed).handle();
-  }
+export function blockHandles(block: Uint8Array, malformed: () => StoreFailure): BlockHandle[] {
+  return Array.from(recordsOfBlock(block, malformed), ({ value }) =>
+    new LittleEndianReader(value, malformed).handle(),
+  );
 }

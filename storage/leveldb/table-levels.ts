@@ -1,5 +1,5 @@
 import type { KeyRange } from "../disk/database.ts";
-import { compareParts, keyAfter } from "../disk/key-ranges.ts";
+import { compareKeys as compare, keyAfter } from "../disk/key-ranges.ts";
 import { sequenceBytes } from "./level-encoding.ts";
 import type { LiveTable } from "./level-manifest.ts";
 
@@ -8,6 +8,9 @@ export interface HeldTable extends LiveTable {
   /** The second link. If there is none, it names an open descriptor of the file. */
   readonly path: string;
 }
+
+/** Tables that do not overlap, in the order of their keys. */
+export type TableRun = readonly HeldTable[];
 
 /** The tables of a store at one moment, in their levels. */
 export class TableLevels {
@@ -56,21 +59,13 @@ export class TableLevels {
   }
 
   /** Returns the tables with keys of a range as runs, those with the newer versions first. */
-  runsOf(range: KeyRange): readonly (readonly HeldTable[])[] {
-    const runs: HeldTable[][] = [];
-    this.#levels.forEach((level, depth) => {
-      const near =
-        depth === 0
-          ? level
-          : level.slice(firstReaching(level, range.gte), firstReaching(level, range.lt) + 1);
-      const tables = near.filter((table) => mayHaveKeys(table, range));
-      if (depth === 0) {
-        tables.forEach((table) => runs.push([table]));
-      } else if (tables.length > 0) {
-        runs.push(tables);
-      }
-    });
-    return runs;
+  runsOf(range: KeyRange): readonly TableRun[] {
+    const inRange = (table: HeldTable): boolean => mayHaveKeys(table, range);
+    const [top = [], ...deeper] = this.#levels;
+    const near = (level: HeldTable[]): HeldTable[] =>
+      level.slice(firstReaching(level, range.gte), firstReaching(level, range.lt) + 1);
+    const runs = [...top.map((table) => [table]), ...deeper.map(near)];
+    return runs.map((run) => run.filter(inRange)).filter((run) => run.length > 0);
   }
 }
 
@@ -107,11 +102,6 @@ export function firstReaching(level: readonly LiveTable[], key: Uint8Array): num
     }
   }
   return low;
-}
-
-/** Like `Buffer.compare`, whose native call costs more than comparing two short keys. */
-function compare(one: Uint8Array, other: Uint8Array): number {
-  return compareParts(one, 0, one.length, other, 0, other.length);
 }
 
 /** Returns whether the keys of a table overlap a range. */

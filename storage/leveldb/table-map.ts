@@ -2,7 +2,7 @@ import { readSync } from "node:fs";
 import type { KeyRange } from "../disk/database.ts";
 import type { StoreFailure } from "../disk/failure.ts";
 import { keyAfter } from "../disk/key-ranges.ts";
-import { type BlockRecord, type BlockRows, findInBlock, recordsOfBlock } from "./level-block.ts";
+import { type BlockRecord, BlockRows, recordsOfBlock } from "./level-block.ts";
 import { checksumOf } from "./level-log.ts";
 import { damagedFile, type LiveTable } from "./level-manifest.ts";
 import {
@@ -13,7 +13,6 @@ import {
   footerBytes,
   readBlock,
   rootsOf,
-  unpackBlock,
 } from "./table-checker.ts";
 import { TableIndex } from "./table-index.ts";
 
@@ -23,14 +22,7 @@ const scratch = Buffer.allocUnsafeSlow(256 * 1024);
 const stepBytes = 2 * 1024 * 1024;
 
 /** The verified block of the last read of a key. Reads of neighbouring keys find it here. */
-const lastRead: { map: TableMap | null; block: number; content: Uint8Array } = {
-  map: null,
-  block: 0,
-  content: scratch,
-};
-/** Receives that block as it is stored, and uncompressed, unless it is larger. */
-const lastStored = Buffer.allocUnsafeSlow(64 * 1024);
-const lastUnpacked = Buffer.allocUnsafeSlow(64 * 1024);
+const lastRead = { map: null as TableMap | null, block: 0, rows: new BlockRows() };
 
 /** The keys that belong to a block; see table-cursor.ts. */
 export interface BlockBounds {
@@ -121,15 +113,15 @@ export class TableMap {
     return this.#index.handleOf(block);
   }
 
-  /** Like `findInBlock`. Throws StoreFailure `corrupt` if the block is damaged. */
+  /** Like `BlockRows.get`. Throws StoreFailure `corrupt` if the block is damaged. */
   valueOf(file: number, block: number, key: Uint8Array): Uint8Array | null | undefined {
     if (lastRead.map !== this || lastRead.block !== block) {
       lastRead.map = null;
-      lastRead.content = this.#contentOf(file, block, lastStored, lastUnpacked);
+      this.readRows(file, block, lastRead.rows);
       lastRead.block = block;
       lastRead.map = this;
     }
-    return findInBlock(lastRead.content, key, this.#malformed);
+    return lastRead.rows.get(key);
   }
 
   /** Puts a block into `rows`. Throws StoreFailure `corrupt` if it is damaged. */
@@ -142,8 +134,7 @@ export class TableMap {
   #contentOf(file: number, block: number, storedRoom?: Buffer, room?: Buffer): Buffer {
     const handle = this.#index.handleOf(block);
     const stored = read(file, handle.offset, handle.size + blockTrailerBytes, storedRoom);
-    checkBlock(stored, handle, this.#path, handle.offset);
-    return unpackBlock(stored, handle.size, this.#path, room);
+    return readBlock(stored, handle, this.#path, handle.offset, room);
   }
 
   /**

@@ -1,13 +1,10 @@
-import type { HeldTable } from "./table-levels.ts";
-
-/** The tables of a scan, as lists of tables that do not overlap. */
-export type TableRuns = readonly (readonly HeldTable[])[];
+import type { HeldTable, TableRun } from "./table-levels.ts";
 
 /** Frees each table that a compaction has replaced as soon as no scan has it any more. */
 export class TablePins {
   readonly #release: (table: HeldTable) => Promise<void>;
   /** The open scans, each with those of its tables that were replaced. */
-  readonly #scans = new Set<{ readonly runs: TableRuns; readonly kept: HeldTable[] }>();
+  readonly #scans = new Set<{ readonly runs: readonly TableRun[]; readonly kept: HeldTable[] }>();
   /** The number of scans that keep a replaced table, by its number. */
   readonly #keepers = new Map<number, number>();
 
@@ -16,7 +13,7 @@ export class TablePins {
   }
 
   /** Keeps tables that are in use now, until the returned function is called. */
-  pin(runs: TableRuns): () => void {
+  pin(runs: readonly TableRun[]): () => void {
     const scan = { runs, kept: [] as HeldTable[] };
     this.#scans.add(scan);
     return () => {

@@ -14,10 +14,10 @@ import { readIntoCache } from "./open-tables.ts";
 import type { StoreDamage } from "./store-damage.ts";
 import { tablePath } from "./table-checker.ts";
 import { type CopyLimits, TableCopies } from "./table-copies.ts";
-import { type BlockReader, placeIn, TableCursor } from "./table-cursor.ts";
-import { type HeldTable, spanOf } from "./table-levels.ts";
+import { type BlockReader, cursorOf, placeIn } from "./table-cursor.ts";
+import { type HeldTable, spanOf, type TableRun } from "./table-levels.ts";
 import { type BlockBounds, bloomHash, type TableMap } from "./table-map.ts";
-import { type TableRuns, TablePins } from "./table-pins.ts";
+import { TablePins } from "./table-pins.ts";
 import { VerifiedTables } from "./verified-tables.ts";
 
 /** Time without a read after which the copies of indexes and filters are dropped. */
@@ -168,7 +168,7 @@ export class TableReader implements TableSource {
         if (this.#isClosed) {
           throw new StoreFailure("closed", `the store in ${this.#options.store} is closed`);
         }
-        return runs.map((run, at) => new TableCursor(run, rest, this.#readBlock, at));
+        return runs.map((run, at) => cursorOf(run, rest, this.#readBlock, at));
       },
       // The read that follows meets the same error, and reports it.
       prepare: (rest, bytes) => this.#prepareScan(runs, rest, bytes).catch(() => {}),
@@ -235,7 +235,7 @@ export class TableReader implements TableSource {
     return bounds;
   };
 
-  async #prepareScan(runs: TableRuns, rest: ScanRest, bytes: number): Promise<void> {
+  async #prepareScan(runs: readonly TableRun[], rest: ScanRest, bytes: number): Promise<void> {
     for (const run of runs) {
       const place = placeIn(run, rest.isReverse ? rest.lt : rest.gte, rest);
       const map = place && (await this.#prepareMap(place.table, () => true));

@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
+import { LevelDatabase } from "../../storage/disk/level-database.ts";
 import { temporaryLevel } from "../support/temporary.ts";
 
 const MiB = 1024 * 1024;
@@ -9,7 +10,7 @@ const MiB = 1024 * 1024;
 test("closed iterators do not keep their rows while only young objects are collected", async (t) => {
   setFlagsFromString("--expose-gc");
   const collect = runInNewContext("gc") as (options: { type: "minor" }) => void;
-  const database = await temporaryLevel(t);
+  const database = await temporaryLevel(t, LevelDatabase.open);
   const batch = database.batch();
   batch.put(Uint8Array.of(1), Buffer.alloc(MiB, "v"));
   await batch.write(false);
