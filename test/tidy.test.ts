@@ -25,6 +25,7 @@ const timerFiles: Readonly<Record<string, string>> = {
   "cluster/transport/socket-messages.ts":
     "a caller that is silent, or does not prove itself in time",
   "storage/disk/level-writes.ts": "the binding does not report that a flush has begun",
+  "storage/disk/state-iterator.ts": "lets requests run between two slices of a scan",
   "storage/leveldb/verified-tables.ts": "lets requests run between two steps of a verification",
   "storage/directory/watermarks.ts": "many frames are noted with one write",
   "storage/directory/terms-file.ts": "many elections are noted with one write",

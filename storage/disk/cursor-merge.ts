@@ -1,17 +1,17 @@
 import { compareParts } from "./key-ranges.ts";
-import type { RowCursor, ScanRest } from "./row-sources.ts";
+import type { SourceCursor, ScanRest } from "./row-sources.ts";
 
 /** Visits the keys of several cursors in order. Of equal keys, the earliest cursor's counts. */
 export class CursorMerge {
-  readonly #given: readonly RowCursor[];
+  readonly #given: readonly SourceCursor[];
   /** The cursors that have not ended, in the order of their keys, and then of `#given`. */
-  readonly #sorted: RowCursor[] = [];
+  readonly #sorted: SourceCursor[] = [];
   readonly #sign: number;
   /** Number of bytes with which all keys of the range begin. */
   readonly #shared: number;
-  #hasBegun = false;
+  #last: SourceCursor | undefined;
 
-  constructor(cursors: readonly RowCursor[], { gte, lt, isReverse }: ScanRest) {
+  constructor(cursors: readonly SourceCursor[], { gte, lt, isReverse }: ScanRest) {
     const differs = gte.findIndex((byte, at) => byte !== lt[at]);
     this.#shared = differs === -1 ? gte.length : differs;
     this.#sign = isReverse ? -1 : 1;
@@ -23,9 +23,8 @@ export class CursorMerge {
   }
 
   /** Returns the cursor that is at the next key, which may be a deletion. */
-  next(): RowCursor | undefined {
-    const last = this.#hasBegun ? this.#sorted[0] : undefined;
-    this.#hasBegun = true;
+  next(): SourceCursor | undefined {
+    const last = this.#last;
     if (last !== undefined) {
       for (let older = this.#sorted[1]; older && !this.#compare(last, older);) {
         this.#advance(1, older);
@@ -33,11 +32,11 @@ export class CursorMerge {
       }
       this.#advance(0, last);
     }
-    return this.#sorted[0];
+    return (this.#last = this.#sorted[0]);
   }
 
   /** Moves the cursor at a place to its next key, and then to its new place. */
-  #advance(from: number, cursor: RowCursor): void {
+  #advance(from: number, cursor: SourceCursor): void {
     const sorted = this.#sorted;
     if (!cursor.next()) {
       sorted.splice(from, 1);
@@ -51,11 +50,11 @@ export class CursorMerge {
     sorted[place] = cursor;
   }
 
-  #precedes(one: RowCursor, other: RowCursor): boolean {
+  #precedes(one: SourceCursor, other: SourceCursor): boolean {
     return (this.#compare(one, other) || this.#given.indexOf(one) - this.#given.indexOf(other)) < 0;
   }
 
-  #compare({ keyIn, keyAt, keyEnd }: RowCursor, other: RowCursor): number {
+  #compare({ keyIn, keyAt, keyEnd }: SourceCursor, other: SourceCursor): number {
     const otherAt = other.keyAt + this.#shared;
     return (
       this.#sign *

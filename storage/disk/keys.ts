@@ -77,7 +77,7 @@ export const statePrefixBytes = 9;
 /** Key of the record that links the database to its data directory. */
 export const instanceKey: Uint8Array = Uint8Array.of(recordKind.instance);
 
-/** The last key of the state's database, above `allKeys`. level-cursor.ts says why it exists. */
+/** A key above `allKeys` that stores of earlier releases have. Nothing reads it. */
 export const endKey: Uint8Array = Uint8Array.of(recordKind.end, recordKind.end);
 
 /** Key of the record that exists if turns were found to be missing. */

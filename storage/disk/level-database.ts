@@ -81,8 +81,7 @@ export class LevelDatabase implements Database {
     this.#recentBytesMax = 2 * writeBufferBytes;
     this.#reader = reader && new StateReader(level.location, reader);
     this.#writes = new LevelWrites(level, this.#health, this.#reader);
-    const freed = async (): Promise<void> => this.#reader?.tables.idle();
-    this.tables = new LevelTables({ level, writes: this.#writes, freed });
+    this.tables = new LevelTables(level, this.#writes, reader);
   }
 
   /**

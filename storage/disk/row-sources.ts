@@ -7,7 +7,7 @@ const noBytes: Buffer = Buffer.alloc(0);
  * Visits the keys that one source has in a range, each with its newest version. It shares its
  * memory with later cursors, so it is valid only in the synchronous step that has made it.
  */
-export class RowCursor {
+export class SourceCursor {
   keyIn = noBytes;
   keyAt = 0;
   keyEnd = 0;
@@ -31,7 +31,7 @@ export interface ScanRest extends KeyRange {
 /** The tables that had the keys of a range at one moment. They stay readable until `close`. */
 export interface TableScan {
   /** Returns cursors, the newest source first. They add damaged blocks to `lost`, and skip them. */
-  cursors(rest: ScanRest): RowCursor[];
+  cursors(rest: ScanRest): SourceCursor[];
   /** Brings about so many bytes for each cursor into the system's cache. Never rejects. */
   prepare(rest: ScanRest, bytes: number): Promise<void>;
   close(): void;

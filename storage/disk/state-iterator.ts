@@ -5,7 +5,7 @@ import { StoreFailure } from "./failure.ts";
 import { compareKeys, keyAfter } from "./key-ranges.ts";
 import { type LostRanges, overlaps } from "./lost-ranges.ts";
 import type { ReadAhead } from "./read-ahead.ts";
-import type { RowCursor, ScanRest, TableScan } from "./row-sources.ts";
+import type { SourceCursor, ScanRest, TableScan } from "./row-sources.ts";
 import type { WriteBuffer } from "./write-buffer.ts";
 
 /** The rows of a range at one moment. */
@@ -20,7 +20,7 @@ export interface ScanSources {
 interface Step<Row> {
   readonly rows: Row[];
   readonly count: number;
-  readonly rowOf: (cursor: RowCursor) => Row;
+  readonly rowOf: (cursor: SourceCursor) => Row;
   bytes: number;
   /** Null when the range has ended. */
   rest: ScanRest | null;
@@ -75,7 +75,8 @@ export class StateIterator implements DatabaseIterator {
   }
 
   next(count: number): Promise<readonly DatabasePair[]> {
-    return this.#begin(count, this.#options.keysOnly === true ? keyAlone : pairOf);
+    const valueOf = this.#options.keysOnly === true ? () => noBytes : copyValue;
+    return this.#begin(count, (cursor) => [keyOf(cursor), valueOf(cursor)] as const);
   }
 
   nextNames(count: number): Promise<readonly string[]> {
@@ -186,14 +187,10 @@ function copyOf(bytes: Buffer, at: number, end: number): Uint8Array {
   return copy;
 }
 
-function keyOf({ keyIn, keyAt, keyEnd }: RowCursor): Uint8Array {
+function keyOf({ keyIn, keyAt, keyEnd }: SourceCursor): Uint8Array {
   return copyOf(keyIn, keyAt, keyEnd);
 }
 
-function keyAlone(cursor: RowCursor): DatabasePair {
-  return [keyOf(cursor), noBytes];
-}
-
-function pairOf(cursor: RowCursor): DatabasePair {
-  return [keyOf(cursor), copyOf(cursor.valueIn, cursor.valueAt, cursor.valueEnd)];
+function copyValue({ valueIn, valueAt, valueEnd }: SourceCursor): Uint8Array {
+  return copyOf(valueIn, valueAt, valueEnd);
 }

@@ -1,6 +1,6 @@
 import { randomInt } from "node:crypto";
 import { compareParts } from "./key-ranges.ts";
-import { RowCursor, type ScanRest } from "./row-sources.ts";
+import { SourceCursor, type ScanRest } from "./row-sources.ts";
 
 const chunkBytes = 256 * 1024;
 /** Receives the rows of all batches. Bytes are only appended, and so never change. */
@@ -97,10 +97,10 @@ export class WriteBuffer {
   }
 
   /** Returns a cursor for a moment whose keys are in order. */
-  cursor(moment: number, { gte, lt, isReverse }: ScanRest): RowCursor {
+  cursor(moment: number, { gte, lt, isReverse }: ScanRest): SourceCursor {
     const low = this.#find(gte);
     const high = this.#find(lt);
-    const cursor: RowCursor = new RowCursor(() => {
+    const cursor: SourceCursor = new SourceCursor(() => {
       while (low.leaf !== high.leaf || low.index !== high.index) {
         if (this.#show(cursor, takeKey(this.#leaves, low, high, isReverse), moment)) {
           return true;
@@ -112,7 +112,7 @@ export class WriteBuffer {
   }
 
   /** Returns false if the key is newer than the moment. */
-  #show(row: RowCursor, key: number, moment: number): boolean {
+  #show(row: SourceCursor, key: number, moment: number): boolean {
     let version = this.#read(key, field.newest);
     while (version > moment) {
       version = this.#read(version, field.older);

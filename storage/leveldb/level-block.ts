@@ -1,6 +1,6 @@
 import type { StoreFailure } from "../disk/failure.ts";
 import { compareParts } from "../disk/key-ranges.ts";
-import type { RowCursor } from "../disk/row-sources.ts";
+import type { SourceCursor } from "../disk/row-sources.ts";
 import { LittleEndianReader, sequenceBytes } from "./level-encoding.ts";
 
 /** A record of a block. In a block of data, `key` is an internal key. */
@@ -80,7 +80,7 @@ export class BlockRows {
   }
 
   /** Points a cursor to a row. */
-  show(row: number, cursor: RowCursor): void {
+  show(row: number, cursor: SourceCursor): void {
     const places = this.#places;
     cursor.keyIn = this.#keys;
     cursor.keyAt = places[4 * row] ?? 0;

@@ -81,8 +81,9 @@ export function snappyUncompress(
 ): Buffer {
   const reader = new LittleEndianReader(bytes, malformed);
   const size = Math.min(reader.varint(), uncompressedBytesMax);
-  const result =
-    room !== undefined && size <= room.length ? room.subarray(0, size) : Buffer.alloc(size);
+  const result = room !== undefined && size <= room.length ? room : Buffer.alloc(size);
+  const input = new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
+  const output = new DataView(result.buffer, result.byteOffset, result.length);
   let length = 0;
   for (let at = bytes.length - reader.remaining; at < bytes.length;) {
     const tag = bytes[at++] ?? 0;
@@ -96,30 +97,29 @@ export function snappyUncompress(
     }
     at += numberBytes;
     const count = kind === 1 ? 4 + (code & 7) : 1 + (kind === 0 && code >= 60 ? number : code);
-    const source = kind === 0 ? bytes : result;
+    const source = kind === 0 ? input : output;
     let from = kind === 0 ? at : length - number - (kind === 1 ? 256 * (code >>> 3) : 0);
     at += kind === 0 ? count : 0;
-    const isInSource = kind === 0 || (from >= 0 && from < length);
-    if (!isInSource || at > bytes.length || length + count > result.length) {
+    const end = length + count;
+    if ((kind !== 0 && (from < 0 || from >= length)) || at > bytes.length || end > size) {
       throw malformed();
     }
-    if (kind === 0 && count >= nativeCopyBytesMin) {
-      result.set(bytes.subarray(from, at), length);
-      length += count;
-      continue;
+    // Four bytes at a time, if they fit and are final. Later bytes overwrite those beyond the end.
+    if (end + 3 < size && (kind === 0 ? at + 3 < bytes.length : length - from > 3)) {
+      for (; length < end; length += 4, from += 4) {
+        output.setInt32(length, source.getInt32(from, true), true);
+      }
     }
-    for (const end = length + count; length < end;) {
-      result[length++] = source[from++] ?? 0;
+    while (length < end) {
+      output.setInt8(length++, source.getInt8(from++));
     }
+    length = end;
   }
-  if (length !== result.length) {
+  if (length !== size) {
     throw malformed();
   }
-  return result;
+  return result.subarray(0, size);
 }
-
-/** Length from which a native copy is faster than a loop. */
-const nativeCopyBytesMin = 64;
 
 /**
  * Maximum size of an uncompressed block. Index blocks have only some kilobytes. The limit prevents

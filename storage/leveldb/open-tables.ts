@@ -50,9 +50,7 @@ export class OpenTables {
   }
 
   closeAll(): void {
-    for (const number of this.#files.keys()) {
-      this.close(number);
-    }
+    this.#files.forEach((_, number) => this.close(number));
   }
 }
 

@@ -1,5 +1,5 @@
 import { compareKeys, keyAfter } from "../disk/key-ranges.ts";
-import { RowCursor, type ScanRest } from "../disk/row-sources.ts";
+import { SourceCursor, type ScanRest } from "../disk/row-sources.ts";
 import { BlockRows } from "./level-block.ts";
 import { firstReaching, type HeldTable, type TableRun } from "./table-levels.ts";
 import type { BlockBounds } from "./table-map.ts";
@@ -44,7 +44,7 @@ export function cursorOf(
   rest: ScanRest,
   read: BlockReader,
   room: number,
-): RowCursor {
+): SourceCursor {
   const { gte, lt, isReverse } = rest;
   const rows = (rooms[room] ??= new BlockRows());
   /** A key that belongs to the next block, or null if there is none. */
@@ -52,7 +52,7 @@ export function cursorOf(
   /** The rows of the block that are still to be visited. */
   let low = 0;
   let high = 0;
-  const cursor: RowCursor = new RowCursor(() => {
+  const cursor: SourceCursor = new SourceCursor(() => {
     while (low >= high) {
       const place = ahead && placeIn(run, ahead, rest);
       if (place === null) {

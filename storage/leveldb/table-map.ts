@@ -32,7 +32,7 @@ export interface BlockBounds {
   readonly last: Uint8Array;
 }
 
-/** A verified copy of the index and the Bloom filters of one table, and the reader of its blocks. */
+/** Reads the blocks of one table with a verified copy of its index and its Bloom filters. */
 export class TableMap {
   readonly #table: LiveTable;
   readonly #path: string;
@@ -165,18 +165,13 @@ export class TableMap {
     return [...recordsOfBlock(Buffer.from(this.#contentOf(file, block)), this.#malformed)];
   }
 
-  isBlockIntact(file: number, block: number): boolean {
-    const { offset, size } = this.#index.handleOf(block);
-    return matches(read(file, offset, size + blockTrailerBytes), size);
-  }
-
   /** Makes the damaged blocks in a copy of the file valid and empty. Returns their keys. */
   emptyDamagedBlocks(content: Buffer): readonly KeyRange[] {
     const lost: KeyRange[] = [];
     for (let block = 0; block < this.blocks; block++) {
       const { offset, size } = this.#index.handleOf(block);
       const stored = content.subarray(offset, offset + size + blockTrailerBytes);
-      if (!matches(stored, size)) {
+      if (checksumOf(stored, 0, size + 1) !== stored.readUInt32LE(size + 1)) {
         // Zeros mean "not compressed" and "no restart points", so LevelDB reads no record.
         stored.writeUInt32LE(checksumOf(stored.fill(0), 0, size + 1), size + 1);
         lost.push(this.keysOf(block));
@@ -211,13 +206,6 @@ function read(
   }
   const target = length <= room.length ? room : Buffer.allocUnsafe(length);
   return target.subarray(0, readSync(file, target, 0, length, offset));
-}
-
-function matches(bytes: Buffer, size: number): boolean {
-  return (
-    bytes.length === size + blockTrailerBytes &&
-    checksumOf(bytes, 0, size + 1) === bytes.readUInt32LE(size + 1)
-  );
 }
 
 /** Like `readUInt32LE` for a number below 2^31, without its checks. */

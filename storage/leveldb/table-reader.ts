@@ -1,4 +1,4 @@
-import { statSync } from "node:fs";
+import { readFileSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { assert } from "../../cluster/assert.ts";
 import { codeOf } from "../../cluster/errors.ts";
@@ -181,13 +181,9 @@ export class TableReader implements TableSource {
     const table = this.#tables.levels.get(live.number) ?? this.#tables.hold(live);
     this.#copies.forget(table.number);
     try {
-      const map = this.#mapOf(table);
-      for (let block = 0; block < map.blocks; block++) {
-        if (!map.isBlockIntact(this.#fileOf(table), block)) {
-          const error = damagedFile(this.#nameOf(table), "wrong checksum in a block");
-          this.#lose(table, map.keysOf(block), error);
-        }
-      }
+      const error = damagedFile(this.#nameOf(table), "wrong checksum in a block");
+      const lost = this.#mapOf(table).emptyDamagedBlocks(readFileSync(this.#fileOf(table)));
+      lost.forEach((keys) => this.#lose(table, keys, error));
     } catch (error) {
       this.#lose(table, spanOf([table]), error);
     }
@@ -272,13 +268,15 @@ export class TableReader implements TableSource {
     if (error instanceof StoreFailure) {
       return error.message;
     }
-    return isUnreadable(error) ? this.#sentence(table, "the disk cannot read it") : undefined;
+    return isUnreadable(error)
+      ? damagedFile(this.#nameOf(table), "the disk cannot read it").message
+      : undefined;
   }
 
   /** Records the keys that an error has cost. Throws if it is no damage, and so may pass. */
   #lose(table: HeldTable, keys: KeyRange, error: unknown): DamagedRead {
-    const isMissing = codeOf(error) === "ENOENT";
-    const why = isMissing ? this.#sentence(table, "it is missing") : this.#damageIn(table, error);
+    const missing = codeOf(error) === "ENOENT" && damagedFile(this.#nameOf(table), "it is missing");
+    const why = this.#damageIn(table, missing || error);
     if (why === undefined) {
       throw storeFailure(`reading ${table.path}`, error);
     }
@@ -289,10 +287,6 @@ export class TableReader implements TableSource {
 
   #nameOf(table: LiveTable): string {
     return tablePath(this.#options.store, table);
-  }
-
-  #sentence(table: LiveTable, why: string): string {
-    return damagedFile(this.#nameOf(table), why).message;
   }
 
   *#verifyInputs(inputs: readonly HeldTable[]): Generator<void> {
