@@ -267,16 +267,15 @@ export class ChangeHistory {
     }
     const freshFrom = this.#fresh[0]?.changes.index ?? Infinity;
     if (index < freshFrom - 1) {
-      for (const block of this.#blocks) {
-        if (block.lastIndex > index) {
-          yield* readBlock(block, index, freshFrom, this.#unread);
-        }
+      // Most readers are nearly up to date, so search from the end.
+      const passed = this.#blocks.findLastIndex(({ lastIndex }) => lastIndex <= index);
+      for (const block of this.#blocks.slice(passed + 1)) {
+        yield* readBlock(block, index, freshFrom, this.#unread);
       }
     }
-    for (const { changes } of this.#fresh) {
-      if (changes.index > index) {
-        yield changes;
-      }
+    const known = this.#fresh.findLastIndex(({ changes }) => changes.index <= index);
+    for (const { changes } of this.#fresh.slice(known + 1)) {
+      yield changes;
     }
   }
 
