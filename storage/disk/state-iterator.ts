@@ -30,10 +30,11 @@ interface Step<Row> {
 }
 
 const stepBytesMax = 1024 * 1024;
-/** Time after which a scan lets other work run. */
-const sliceMs = 3;
+/** Time for all scans in one pass of the event loop, and the least that each of them gets. */
+const sliceMs = 2;
+const shareMs = 0.2;
 const keysPerClockRead = 16;
-const orderedPerClockRead = 256;
+const orderedPerClockRead = 128;
 /** What a cold disk reads ahead for each source. */
 const ahead = { bytesPerKey: 256, bytesMax: 512 * 1024 };
 const noBytes = new Uint8Array(0);
@@ -41,11 +42,12 @@ const noBytes = new Uint8Array(0);
 /** The time that scans and their callers may use in this pass of the event loop. */
 let slice: { readonly endMs: number; readonly ended: Promise<void> } | null = null;
 
-/** Returns a promise to wait for if that time is used up. */
-function turnToScan(): Promise<void> | null {
-  const nowMs = performance.now();
-  slice ??= { endMs: nowMs + sliceMs, ended: nextPass().then(() => void (slice = null)) };
-  return nowMs > slice.endMs ? slice.ended : null;
+function thisSlice(): NonNullable<typeof slice> {
+  slice ??= {
+    endMs: performance.now() + sliceMs,
+    ended: nextPass().then(() => void (slice = null)),
+  };
+  return slice;
 }
 
 /**
@@ -112,8 +114,8 @@ export class StateIterator implements DatabaseIterator {
         const bytes = ahead.bytesPerKey * Math.max(step.count, step.passed);
         await sources.tables.prepare(step.rest, Math.min(bytes, ahead.bytesMax));
       }
-      await turnToScan();
-      const endMs = performance.now() + sliceMs;
+      await (performance.now() > thisSlice().endMs ? thisSlice().ended : null);
+      const endMs = Math.max(thisSlice().endMs, performance.now() + shareMs);
       if (isOrdered(sources, endMs)) {
         this.#merge(sources, step, step.rest, endMs);
       }
