@@ -181,6 +181,12 @@ class Subject {
         fs.writeFileSync(path, content, { flag: "r+" });
       }
     }
+    // Reads of keys would find most of the damage before a scan meets it.
+    for (let left = 30; left > 0; left--) {
+      const scan = new ModelScan(this.#random, this.#level, this.#model);
+      while ((await scan.step().catch((error) => this.#refused(error))) > 0) {}
+      await scan.close();
+    }
   }
 
   #refused(error: unknown): number {
