@@ -16,12 +16,8 @@ const suffix = import.meta.url.endsWith(".ts") ? "mjs" : "js";
 const mainFile = fileURLToPath(new URL(`../../server/main.${suffix}`, import.meta.url));
 
 /**
- * Options of Node.js for every node. package.json and the Dockerfile contain the same options.
- *
- * - The young generation of the heap would otherwise grow to 128 MB under load without any gain in
- *   speed.
- * - With large memory pages for its code, Node.js is faster, because the processor needs fewer
- *   steps to find the code in memory. Systems without this feature ignore the option.
+ * Options of Node.js for every node. package.json and the Dockerfile contain the same options, and
+ * server/base/runtime/engine.ts gives their reasons.
  */
 export const nodeFlags: readonly string[] = ["--max-semi-space-size=16"];
 

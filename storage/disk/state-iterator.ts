@@ -35,7 +35,7 @@ const sliceMs = 2;
 const shareMs = 0.2;
 const keysPerClockRead = 16;
 const orderedPerClockRead = 128;
-/** What a cold disk reads ahead for each source. */
+/** On a cold disk, a scan reads so many bytes ahead in each source. */
 const ahead = { bytesPerKey: 256, bytesMax: 512 * 1024 };
 const noBytes = new Uint8Array(0);
 

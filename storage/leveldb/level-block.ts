@@ -49,6 +49,7 @@ export class BlockRows {
       const keyBytes = sharedBytes + reader.varint();
       const valueBytes = reader.varint();
       const start = reader.offset - sharedBytes;
+      // Key and value are used in place. Passing them checks that they end within the block.
       reader.skip(keyBytes - sharedBytes + valueBytes);
       if (at + keyBytes > this.#keys.length) {
         this.#keys = Buffer.concat([this.#keys], 2 * (at + keyBytes));
