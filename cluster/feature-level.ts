@@ -24,6 +24,8 @@ export const newestFeatureLevel: FeatureLevel = 9;
 export const featureLevels = {
   /** A replica tells another node whether the keys of a scan have changed since a position. */
   unchanged_scans: 9,
+  /** A touch can return its key, and can be part of a transaction. */
+  sliding_expiry: 9,
 } as const;
 
 /** Name of a feature in `featureLevels`. */
@@ -116,6 +118,8 @@ export const ruleChanges = {
   postponed_dead_letters: 8,
   /** No two nodes of a map have the same peer address. */
   reused_addresses: 8,
+  /** No log entry has a time. Deadlines have rows in the order of their keys, and checkpoints. */
+  stamped_time: 9,
 } as const;
 
 /** Name of a change in `ruleChanges`. */

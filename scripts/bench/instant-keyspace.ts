@@ -1,3 +1,4 @@
+import { newestFeatureLevel } from "../../cluster/feature-level.ts";
 import { ShardId } from "../../cluster/types.ts";
 import type { AccessControl } from "../../server/base/access/access-control.ts";
 import { AuditLog } from "../../server/base/access/audit-log.ts";
@@ -20,6 +21,7 @@ export function instantKeyspace(access: AccessControl, answers: Pick<Router, "ex
   const budget = new Budget(config);
   const keyspace = new Keyspace({
     router: {
+      featureLevel: newestFeatureLevel,
       lastMove: 0,
       pauseForMove: unused,
       ...answers,

@@ -54,6 +54,8 @@ export interface ClusterNode extends Parts {
 
 /** Interval between two attempts to hand over the remaining leaderships. */
 const handOverPauseMs = 20;
+/** Time for which a node that stops waits until its shards have recorded their time. */
+const lastCommandMs = 250;
 
 /** Builds a node. Each part is complete before a later one gets it. */
 export function buildNode(options: ClusterNodeOptions): ClusterNode {
@@ -202,6 +204,17 @@ function tickFeatures(node: Parts): void {
 async function handOver({ env, member, multiRaft }: Parts, deadlineMs: number): Promise<void> {
   member.stop();
   multiRaft.announceStop();
+  let recording = 0;
+  for (const replica of multiRaft.replicas()) {
+    const command = replica.raft.isLeader ? (replica.machine.lastCommand?.() ?? null) : null;
+    if (command !== null && multiRaft.propose(replica.shard, command, () => recording--) === null) {
+      recording++;
+    }
+  }
+  const recordedMs = Math.min(deadlineMs, env.clock() + lastCommandMs);
+  while (recording > 0 && env.clock() < recordedMs) {
+    await pause(env.timers, handOverPauseMs);
+  }
   while (multiRaft.handOverAll() > 0 && env.clock() < deadlineMs) {
     await pause(env.timers, handOverPauseMs);
   }

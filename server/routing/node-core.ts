@@ -79,7 +79,6 @@ export interface NodeEnv {
 export interface NodeReplicas {
   readonly multiRaft: MultiRaft;
   readonly store: DatabaseLogStore;
-  readonly keyDeadlineBytesMax: number;
   /** Returns the state of a data shard with all committed entries, or null without a replica. */
   machine(shard: ShardId): KvStateMachine | null;
   /** Like `machine`, for a namespace. */

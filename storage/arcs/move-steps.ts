@@ -22,6 +22,8 @@ interface ArcStepsOptions extends TableOptions {
   readonly ledger: Pick<TransactionLedger, "parts">;
   /** Returns whether the shard has idempotency keys of feature level 1, which name no key. */
   readonly hasOldAnswers: () => boolean;
+  /** Returns whether the present log entry has a time. */
+  readonly hasTime: () => boolean;
   /** Called when a release or an activation has changed the arcs. Must not throw. */
   readonly onMoved: (past: PastMove) => void;
   /** Called when keys may have become visible without a move. */
@@ -71,6 +73,12 @@ export class ArcSteps {
     }
     if (!rows.every((row) => isValid(target, row))) {
       return this.#answer(`shard ${store.shard} has received a row that is not part of the move`);
+    }
+    const needsTime = ({ table, body }: MovedRow): boolean =>
+      body !== null && target.tables.get(table)?.needsTime?.(body) === true;
+    if (!this.#options.hasTime() && rows.some(needsTime)) {
+      // The donor has reached the next feature level first. The mover sends the page again.
+      return this.#answer();
     }
     const transfer = rows.reduce((before, row) => imported(target, before, row), {
       ...target.transfer,

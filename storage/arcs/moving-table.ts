@@ -26,6 +26,8 @@ export interface MovingTable {
   readonly comparedBytes?: (row: StateRow) => Uint8Array | null;
   /** Returns a packed row whose ids cannot equal those in the rows of another shard. */
   readonly withUniqueIds?: (body: Uint8Array) => Uint8Array;
+  /** Returns whether only a log entry with a time can store a packed row. */
+  readonly needsTime?: (body: Uint8Array) => boolean;
   /** Stores a packed row, or deletes a row if `body` is null. Makes no event. */
   readonly store?: (key: Uint8Array, body: Uint8Array | null) => void;
   readonly shared?: SharedRows;

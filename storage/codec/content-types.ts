@@ -3,8 +3,8 @@ import { Field, refuse } from "./fields.ts";
 /**
  * Common content types. Each is encoded as one byte: its index in this list plus 1. The byte 0
  * means that the content type follows as text. The codes are part of the format, so add new content
- * types only at the end. The bytes 253 to 255 mark a put that keeps a delay, a job state and a
- * large value.
+ * types only at the end. The bytes 252 to 255 mark a remaining time to live, a put that keeps a
+ * delay, a job state and a large value.
  */
 const common = [
   "",

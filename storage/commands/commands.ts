@@ -10,7 +10,9 @@ import type {
   KeyRecord,
   KeyRefusal,
   SingleCommand,
+  Touched,
   TransactionOperationResult,
+  Update,
   UpdateRefusal,
   WriteRefusal,
 } from "./key-commands.ts";
@@ -154,16 +156,8 @@ export type CommandResult =
       readonly previous: KeyRecord | null;
     }
   | (Deletion & { readonly revision: Revision })
-  /** The result of increment and append. */
-  | {
-      readonly type: "update";
-      readonly created: boolean;
-      readonly revision: Revision;
-      readonly version: number;
-      /** The new value after an increment. After an append, the new length as decimal text. */
-      readonly value: Uint8Array;
-    }
-  | { readonly type: "touch"; readonly revision: Revision; readonly ttlMs: number | null }
+  | (Update & { readonly revision: Revision })
+  | Touched
   | {
       readonly type: "transaction";
       readonly succeeded: boolean;

@@ -1,6 +1,6 @@
 import type { Form } from "../codec/fields.ts";
 import type { Permission } from "../access/access.ts";
-import type { Fence, LockParty, TouchCommand, TransactionOperation } from "./key-commands.ts";
+import type { Fence, LockParty, TransactionOperation } from "./key-commands.ts";
 
 /** Things that can expire: a key, its delay, a lock, a place in its queue, or a TTL group. */
 export type DeadlineKind = "key" | "lock_holder" | "lock_waiter" | "group" | "delay";
@@ -38,10 +38,7 @@ export interface RowSizes {
    * Also counts their fences and TTL groups, and notes how they enlarge rows. `isAlone` is true
    * outside of a transaction, where a put or a deletion needs only the head of a row.
    */
-  ofOperations(
-    operations: readonly (TransactionOperation | TouchCommand)[],
-    isAlone?: boolean,
-  ): number;
+  ofOperations(operations: readonly TransactionOperation[], isAlone?: boolean): number;
   /** Includes the keys that change when the lock or the TTL group ends. */
   ofEnd(kind: "lock_holder" | "group", name: Uint8Array): number;
 }

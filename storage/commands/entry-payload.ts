@@ -2,13 +2,14 @@ import { Revision } from "../../cluster/types.ts";
 import * as field from "../codec/fields.ts";
 import { encodeWithSingleCopy } from "../codec/single-copy.ts";
 import {
+  ByteReader,
   decodeWith,
   expectVersion,
   readList,
   writeList,
-  type ByteReader,
   type ByteWriter,
 } from "../codec/wire-codec.ts";
+import { type ClockTime, clockTimeField } from "./time-commands.ts";
 
 /** The content of a Raft entry of type `command`. */
 export interface EntryPayload {
@@ -21,6 +22,8 @@ export interface EntryPayload {
   readonly commands: readonly Uint8Array[];
   /** Present if the leader wants the changes of this entry in the shard's feed. */
   readonly stamp?: FeedStamp | undefined;
+  /** The leader's reading of the expiry clock. Present once it has applied `stamped_time`. */
+  readonly time?: ClockTime | undefined;
 }
 
 /** The time of a log entry, and the limits by which it removes old rows of the feed. */
@@ -36,21 +39,28 @@ export interface FeedStamp {
 
 const { struct, uint } = field;
 const [version, stampedVersion] = [1, 2];
+/** Announces a time in front of the version. */
+const timeMark = 3;
 const stampField = struct<FeedStamp>({ atMs: uint, archived: uint, keepMs: uint, bytesMax: uint });
 
 /**
  * Encodes all commands that a shard's leader proposes in one turn as one log entry. The format is
- * version u8, the stamp in version 2, floor, and the encoded commands, each with its length.
+ * any time, version u8, the stamp in version 2, floor, and the commands, each with its length.
  */
 export function encodeEntryPayload(
   floor: Revision,
   commands: readonly Uint8Array[],
   stamp?: FeedStamp,
+  time?: ClockTime,
 ): Uint8Array {
-  return encodeWithSingleCopy(writePayload, { floor, commands, stamp }, true);
+  return encodeWithSingleCopy(writePayload, { floor, commands, stamp, time }, true);
 }
 
 function writePayload(writer: ByteWriter, payload: EntryPayload): void {
+  if (payload.time !== undefined) {
+    writer.u8(timeMark);
+    clockTimeField.write(writer, payload.time);
+  }
   writer.u8(payload.stamp === undefined ? version : stampedVersion);
   if (payload.stamp !== undefined) {
     stampField.write(writer, payload.stamp);
@@ -64,14 +74,17 @@ export function decodeEntryPayload(bytes: Uint8Array): EntryPayload {
   return decodeWith(readPayload, bytes);
 }
 
+/** Decodes only the time of a payload. */
+export function timeOfPayload(bytes: Uint8Array): ClockTime | undefined {
+  return bytes[0] === timeMark ? clockTimeField.read(new ByteReader(bytes.subarray(1))) : undefined;
+}
+
 function readPayload(reader: ByteReader): EntryPayload {
+  const time = reader.skips(timeMark) ? clockTimeField.read(reader) : undefined;
   const stamp = reader.skips(stampedVersion) ? stampField.read(reader) : undefined;
   if (stamp === undefined) {
     expectVersion(reader, version, "an entry");
   }
-  const payload = {
-    floor: Revision(reader.varuint()),
-    commands: readList(reader, field.bytes.read),
-  };
-  return stamp === undefined ? payload : { ...payload, stamp };
+  const floor = Revision(reader.varuint());
+  return { floor, commands: readList(reader, field.bytes.read), stamp, time };
 }

@@ -125,6 +125,8 @@ export interface AppendCommand extends KeyChange {
 export interface TouchCommand extends KeyChange {
   readonly type: "touch";
   readonly ttlMs: number | null;
+  /** Asks for the record. Needs the feature `sliding_expiry`, as does a touch in a transaction. */
+  readonly wantRecord?: true;
 }
 
 /**
@@ -169,7 +171,8 @@ export type TransactionOperation =
   | PutCommand
   | DeleteCommand
   | IncrementCommand
-  | AppendCommand;
+  | AppendCommand
+  | TouchCommand;
 
 /**
  * Runs `success` if all comparisons hold, otherwise `failure`. Each operation sees the changes of
@@ -222,10 +225,7 @@ export interface AcknowledgeCommand {
 }
 
 /** The commands on one key. They can share a `BatchCommand`. */
-export type SingleCommand =
-  | Exclude<TransactionOperation, { type: "get" }>
-  | TouchCommand
-  | AcknowledgeCommand;
+export type SingleCommand = Exclude<TransactionOperation, { type: "get" }> | AcknowledgeCommand;
 
 /** The commands on keys and their TTL groups. */
 export type KeyCommand =
@@ -258,6 +258,28 @@ export interface KeyMetadata {
 /** The value and the properties of a key. */
 export interface KeyRecord extends KeyMetadata, MaybeLarge, MaybeJob {
   readonly value: Uint8Array;
+  /** The remaining time to live when the record was read. Absent before `stamped_time`. */
+  readonly expiresInMs?: number | null;
+}
+
+/** The result of an increment or an append. */
+export interface Update {
+  readonly type: "update";
+  readonly created: boolean;
+  readonly version: number;
+  /** The new value after an increment. After an append, the new length as decimal text. */
+  readonly value: Uint8Array;
+  /** The remaining time to live after an increment; see `KeyRecord`. */
+  readonly expiresInMs?: number;
+}
+
+/** The result of a touch. `revision` is that of the key's last change. */
+export interface Touched {
+  readonly type: "touch";
+  readonly revision: Revision;
+  readonly ttlMs: number | null;
+  /** The record after the touch, if it was asked for and the outcome is not abridged. */
+  readonly record?: KeyRecord;
 }
 
 /** The result of a deletion. */
@@ -279,13 +301,10 @@ export type TransactionOperationResult =
       readonly previous: KeyRecord | null;
     }
   | Deletion
-  /** The result of increment and append. `value` is as in the result of the single command. */
-  | {
-      readonly type: "update";
-      readonly created: boolean;
-      readonly version: number;
-      readonly value: Uint8Array;
-    };
+  | Update
+  | Touched
+  /** The key of a touch does not exist. */
+  | { readonly type: "not_found" };
 
 /** The reasons why a write or a transaction changes nothing. */
 export type KeyRefusal =
@@ -328,6 +347,8 @@ export interface ChangeEvent {
   readonly previous: KeyRecord | null;
   /** The previous value, if it is still on the disk. `previous` lacks it; see `withPrevious`. */
   readonly unread?: StoredTail;
+  /** The due time of an expired key, if the horizon had already hidden it. */
+  readonly dueMs?: number;
   readonly revision: Revision;
   /**
    * The home shard of the transaction that made the change. Together with the revision, it

@@ -29,6 +29,7 @@ import {
   numberDigitsMax,
   type PutCommand,
   type SingleCommand,
+  type TouchCommand,
   type TransactionCommand,
   type TransactionOperation,
   type TtlChange,
@@ -176,6 +177,13 @@ const deletion = new Field<DeleteCommand>(
   }),
 );
 
+const touchTtl = field.checked(ttlMs, (ttl) =>
+  ttl === null || typeof ttl === "number"
+    ? ttl
+    : field.refuse("malformed", "a touch sets a time to live"),
+);
+const touchFields = { key: bytes, ttlMs: touchTtl, condition, fence };
+
 /** The forms of operations. A write has the same form as a command and in a transaction. */
 const operationForms: field.Forms<TransactionOperation> = {
   get: { code: 0, fields: { key: bytes } },
@@ -194,13 +202,16 @@ const operationForms: field.Forms<TransactionOperation> = {
       fence,
     },
   },
+  touch: {
+    code: 5,
+    fields: touchFields as field.Fields<Omit<TouchCommand, "type">>,
+    later: {
+      code: 93,
+      isNeeded: ({ wantRecord }) => wantRecord === true,
+      fields: { ...touchFields, wantRecord: field.implied<true | undefined>(true) },
+    },
+  },
 };
-
-const touchTtl = field.checked(ttlMs, (ttl) =>
-  ttl === null || typeof ttl === "number"
-    ? ttl
-    : field.refuse("malformed", "a touch sets a time to live"),
-);
 
 const targets = field.oneOf<Compare["target"]>("comparison", [
   "value",
@@ -320,12 +331,11 @@ export const singleDescriptions: CommandDescriptions<SingleCommand> = {
   },
   touch: {
     ...onKey,
-    code: 5,
-    fields: { key: bytes, ttlMs: touchTtl, condition, fence },
+    ...operationForms.touch,
     grows: never,
     deadline: (command, shard) =>
       onKey.deadline(command, shard) !== null && shard.hasKey(command.key) ? "key" : null,
-    needs: (command) => needsOfWrite(command, false),
+    needs: (command) => needsOfWrite(command, command.wantRecord === true),
   },
   acknowledge: {
     ...plain,

@@ -15,6 +15,7 @@ import { choiceResultForms } from "./choice-command.ts";
 import type {
   CommandOutcome,
   CommandResult,
+  KeyRecord,
   Result,
   TransactionOperationResult,
 } from "./commands.ts";
@@ -25,6 +26,8 @@ import {
   optionalRecord,
   refusalForms,
   sparedFields,
+  touchedForm,
+  updateForm,
 } from "./record-codec.ts";
 import { restoreResultForms } from "./restore-commands.ts";
 import { stepResultForms } from "./transaction-commands.ts";
@@ -81,8 +84,13 @@ const results: Field<CommandResult> = field.union<CommandResult>("result", {
     fields: deleteResult,
     later: { code: 83, isNeeded: isSpared, fields: { ...sparedFields, revision } },
   },
-  update: { code: 3, fields: { created: bool, revision, version: uint, value: field.bytes } },
-  touch: { code: 4, fields: { revision, ttlMs: field.nullable } },
+  update: updateForm<Result<"update">>([3, 93], {
+    created: bool,
+    revision,
+    version: uint,
+    value: field.bytes,
+  }),
+  touch: touchedForm([4, 94]),
   transaction: {
     code: 5,
     fields: { succeeded: bool, revision, results: operationResults },
@@ -177,6 +185,8 @@ function withoutRecords(result: CommandResult): CommandResult {
     case "put":
     case "delete":
       return { ...result, previous: null };
+    case "touch":
+      return withoutTouched(result);
     case "taken":
       return { ...result, record: null };
     case "arcs":
@@ -197,11 +207,26 @@ export function withoutRecord(result: TransactionOperationResult): TransactionOp
     case "put":
     case "delete":
       return { ...result, previous: null };
+    case "touch":
+      return withoutTouched(result);
     case "update":
+    case "not_found":
       return result;
     default:
       return unreachable(result);
   }
+}
+
+function withoutTouched({ record: _, ...result }: Result<"touch">): Result<"touch"> {
+  return result;
+}
+
+/** Returns the record that a command or an operation has read, if its result has one. */
+export function recordIn(result: CommandResult | TransactionOperationResult): KeyRecord | null {
+  if (result.type === "get" || result.type === "touch") {
+    return result.record ?? null;
+  }
+  return "previous" in result ? result.previous : null;
 }
 
 function writeOutcome(writer: ByteWriter, outcome: CommandOutcome): void {

@@ -13,7 +13,9 @@ import type {
   KeyRecord,
   KeyRefusal,
   LockParty,
+  Touched,
   TransactionOperationResult,
+  Update,
 } from "./key-commands.ts";
 import { contentTypeField } from "../codec/content-types.ts";
 import { shardIdField } from "./reconfiguration-codec.ts";
@@ -69,10 +71,21 @@ export function writeRecord(writer: ByteWriter, record: KeyRecord): void {
   writer.bytes(record.value);
 }
 
-/** A record or null. */
-export const optionalRecord: Field<KeyRecord | null> = field.optional(
-  new Field(writeRecord, (reader) =>
-    withJob(
+/** Announces the remaining time to live in front of a job state, a manifest or a content type. */
+const restMark = 0xfc;
+
+/** A record, with its remaining time to live if it has one. */
+const record = new Field<KeyRecord>(
+  (writer, value) => {
+    if (typeof value.expiresInMs === "number") {
+      writer.u8(restMark);
+      writer.varuint(value.expiresInMs);
+    }
+    writeRecord(writer, value);
+  },
+  (reader) => {
+    const expiresInMs = reader.skips(restMark) ? reader.varuint() : null;
+    const read = withJob(
       readJobState(reader),
       withManifest(readManifest(reader), {
         contentType: contentTypeField.read(reader),
@@ -82,9 +95,13 @@ export const optionalRecord: Field<KeyRecord | null> = field.optional(
         ttlMs: field.nullable.read(reader),
         value: reader.bytes(),
       }),
-    ),
-  ),
+    );
+    return expiresInMs === null ? read : { ...read, expiresInMs };
+  },
 );
+
+/** A record or null. */
+export const optionalRecord: Field<KeyRecord | null> = field.optional(record);
 
 /** Kinds of changes. The code of each is its position + 1. */
 const kinds: readonly ChangeEvent["kind"][] = ["put", "delete", "expire"];
@@ -95,14 +112,21 @@ export const eventBytesMin = 5;
 /** Added to the code of the kind if the change belongs to a transaction. */
 const homeMark = 0x80;
 
-/** Writes kind, key, revision, record, previous record, and the home of its transaction. */
+/** Added to the code of the kind if the change has a due time. */
+const dueMark = 0x40;
+
+/** Writes kind, key, revision, record, previous record, and any due time and home shard. */
 export function writeEvent(writer: ByteWriter, event: ChangeEvent): void {
-  const { home } = event;
-  writer.u8(kinds.indexOf(event.kind) + 1 + (home === undefined ? 0 : homeMark));
+  const { home, dueMs } = event;
+  const marks = (home === undefined ? 0 : homeMark) + (dueMs === undefined ? 0 : dueMark);
+  writer.u8(kinds.indexOf(event.kind) + 1 + marks);
   writer.bytes(event.key);
   writer.varuint(event.revision);
   optionalRecord.write(writer, event.record);
   optionalRecord.write(writer, event.previous);
+  if (dueMs !== undefined) {
+    writer.varuint(dueMs);
+  }
   if (home !== undefined) {
     writer.varuint(home);
   }
@@ -111,13 +135,14 @@ export function writeEvent(writer: ByteWriter, event: ChangeEvent): void {
 /** Reads an event. */
 export function readEvent(reader: ByteReader): ChangeEvent {
   const code = reader.u8();
-  const event = {
-    kind: kinds[(code % homeMark) - 1] ?? field.refuse("malformed", "unknown kind of change"),
+  const plain = {
+    kind: kinds[(code % dueMark) - 1] ?? field.refuse("malformed", "unknown kind of change"),
     key: reader.bytes(),
     revision: field.revision.read(reader),
     record: optionalRecord.read(reader),
     previous: optionalRecord.read(reader),
   };
+  const event = code & dueMark ? { ...plain, dueMs: reader.varuint() } : plain;
   return code < homeMark ? event : { ...event, home: shardIdField.read(reader) };
 }
 
@@ -153,6 +178,26 @@ export const sparedFields: field.Fields<Omit<Deletion, "type">> = {
   rewritten: field.implied<true | undefined>(true),
 };
 
+/** Returns the forms of an update, without and with its remaining time to live. */
+export function updateForm<T extends Update>(
+  [code, timedCode]: readonly [number, number],
+  fields: field.Fields<Omit<T, "type" | "expiresInMs">>,
+): field.Form<T> {
+  type All = field.Fields<Omit<T, "type">>;
+  const isNeeded = ({ expiresInMs }: T): boolean => expiresInMs !== undefined;
+  const timed = { ...fields, expiresInMs: field.uint } as unknown as All;
+  return { code, fields: fields as All, later: { code: timedCode, isNeeded, fields: timed } };
+}
+
+/** Returns the forms of the result of a touch, without and with the record. */
+export function touchedForm([code, recordCode]: readonly [number, number]): field.Form<Touched> {
+  type All = field.Fields<Omit<Touched, "type">>;
+  const fields = { revision: field.revision, ttlMs: field.nullable };
+  const isNeeded = (result: Touched): boolean => result.record !== undefined;
+  const whole = { ...fields, record } as All;
+  return { code, fields: fields as All, later: { code: recordCode, isNeeded, fields: whole } };
+}
+
 const operationResult = field.union<TransactionOperationResult>("operation result", {
   get: { code: 0, fields: { record: optionalRecord } },
   put: { code: 1, fields: putOperationResult },
@@ -161,7 +206,13 @@ const operationResult = field.union<TransactionOperationResult>("operation resul
     fields: { deleted: field.bool, previous: optionalRecord } as typeof sparedFields,
     later: { code: 4, isNeeded: isSpared, fields: sparedFields },
   },
-  update: { code: 3, fields: { created: field.bool, version: field.uint, value: field.bytes } },
+  update: updateForm<Update>([3, 5], {
+    created: field.bool,
+    version: field.uint,
+    value: field.bytes,
+  }),
+  touch: touchedForm([6, 7]),
+  not_found: { code: 8, fields: {} },
 });
 
 /** The results of the operations of a transaction. */

@@ -441,10 +441,10 @@ export const restoreDescriptions: CommandDescriptions<RestoreCommand> = {
     share: () => "heavy",
     grows: always,
     deadline: ({ groups, keys }, shard) =>
-      keys.some((each) => (each.time !== null || isDelayed(each)) && !shard.hasKey(each.key))
-        ? "key"
-        : groups.some(({ name }) => !shard.hasGroup(name))
-          ? "group"
+      groups.some(({ name }) => !shard.hasGroup(name))
+        ? "group"
+        : keys.some((each) => (each.time !== null || isDelayed(each)) && !shard.hasKey(each.key))
+          ? "key"
           : null,
     uses: ({ groups, keys }) =>
       [

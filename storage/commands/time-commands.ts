@@ -1,6 +1,11 @@
 import type { Revision } from "../../cluster/types.ts";
 import * as field from "../codec/fields.ts";
-import { type DeadlineKind, type CommandDescriptions, ofNodes } from "./description.ts";
+import {
+  type DeadlineKind,
+  type CommandDescriptions,
+  ofNodes,
+  type RowCollector,
+} from "./description.ts";
 
 /**
  * Ends a key, a delay, a lock, a place in a queue or a TTL group. The leader proposes this
@@ -16,9 +21,26 @@ export interface ExpireCommand {
   readonly deadlineRevision: Revision;
 }
 
+/** A time of a shard's expiry clock, in milliseconds. */
+export interface ClockTime {
+  /** The time by which keys, locks and TTL groups expire. It stands still in a closed shard. */
+  readonly lifeMs: number;
+  /** The time by which delays end. It also runs there, because nobody renews a delay. */
+  readonly delayMs: number;
+}
+
 /**
- * Records how much time to live is left. Without these records, a restarted replica would start
- * again from the full time.
+ * Makes all keys absent that are due at `lifeMs` or before. The leader proposes it while more keys
+ * are due than it can remove at once.
+ */
+export interface HorizonCommand {
+  readonly type: "horizon";
+  readonly lifeMs: number;
+}
+
+/**
+ * Records how much time to live is left. In a log entry with a time, the records follow the expiry
+ * clock from then on. Without records, the command only gives an idle shard a log entry.
  */
 export interface TtlCheckpointCommand {
   readonly type: "ttl_checkpoint";
@@ -33,7 +55,7 @@ export interface Checkpoint extends Omit<ExpireCommand, "type"> {
 /**
  * Advances the shard's expiry clock to `toMs`. The records in `remaining` follow this clock from
  * now on. The command does nothing unless the clock still reads `fromMs`, which proves that its
- * leader knew all records that follow the clock.
+ * leader knew all records that follow the clock. From `stamped_time` on, it does nothing at all.
  */
 export interface ExpiryClockCommand {
   readonly type: "expiry_clock";
@@ -60,6 +82,7 @@ export interface TimePassedCommand {
 /** The commands that let time pass. The result of each is `done`. */
 export type TimeCommand =
   | ExpireCommand
+  | HorizonCommand
   | TtlCheckpointCommand
   | ExpiryClockCommand
   | TimePassedCommand;
@@ -73,6 +96,16 @@ export const deadlineFields: field.Fields<Omit<ExpireCommand, "type">> = {
 };
 
 const { uint } = field;
+
+/** The binary form of a `ClockTime`. */
+export const clockTimeField: field.Field<ClockTime> = new field.Field(
+  (writer, { lifeMs, delayMs }) => {
+    writer.varuint(lifeMs);
+    writer.varuint(delayMs);
+  },
+  (reader) => ({ lifeMs: reader.varuint(), delayMs: reader.varuint() }),
+);
+
 const checkpoints = field.list(field.struct({ ...deadlineFields, remainingMs: uint }));
 
 /** The descriptions of these commands, for the command table. */
@@ -82,16 +115,14 @@ export const timeDescriptions: CommandDescriptions<TimeCommand> = {
     code: 10,
     fields: deadlineFields,
     targets: ({ key }) => [key],
-    ahead: (command, rows) => {
-      rows.ofDeadline(command);
-      rows.ofKey(command.key);
-    },
+    ahead: rowsOfDeadline,
   },
+  horizon: { ...ofNodes, code: 92, fields: { lifeMs: uint } },
   ttl_checkpoint: {
     ...ofNodes,
     code: 11,
     fields: { remaining: checkpoints },
-    ahead: ({ remaining }, rows) => remaining.forEach((each) => rows.ofDeadline(each)),
+    ahead: ({ remaining }, rows) => remaining.forEach((each) => rowsOfDeadline(each, rows)),
   },
   expiry_clock: {
     ...ofNodes,
@@ -105,3 +136,8 @@ export const timeDescriptions: CommandDescriptions<TimeCommand> = {
     fields: { clockMs: uint, elapsedMs: uint },
   },
 };
+
+function rowsOfDeadline(deadline: Omit<ExpireCommand, "type">, rows: RowCollector): void {
+  rows.ofDeadline(deadline);
+  rows.ofKey(deadline.key);
+}

@@ -25,7 +25,6 @@ export class CommandRunner {
       ...tables,
       view: this.#view,
       applyOnce: (write) => this.#once(write, tables.store.appliedIndex).outcome,
-      onExpired: () => options.onExpired?.(),
       onUnlocked: (names) => options.onUnlocked?.(names),
     });
   }

@@ -1,7 +1,7 @@
 import type { Revision } from "../../cluster/types.ts";
 import type { StoredTime } from "./deadlines/expiry-clock.ts";
 import type { DeadlineId, Deadlines } from "./deadlines/deadlines.ts";
-import { decodeKeyDeadline } from "./keys/key-table.ts";
+import { decodeKeyDeadline } from "./deadlines/old-rows.ts";
 import { decodeStoredLock } from "./locks/lock-row.ts";
 import { decodeStoredGroup } from "./keys/ttl-groups.ts";
 import type { StateRow, StateScan } from "../state/state-scan.ts";
@@ -9,7 +9,7 @@ import { soleRow, stateTable } from "../state/state-tables.ts";
 import type { StateStore } from "../state/state-store.ts";
 
 /**
- * Reads the remaining time to live of all keys and locks from the current state. Meanwhile, the
+ * Reads the deadlines that are not in the index, first those of locks. Meanwhile, the
  * replica applies log entries, which may set or remove deadlines. A deadline that was set meanwhile
  * is newer and stays. A deadline that was removed meanwhile may be restored by mistake. Its
  * expiration then changes no data and only removes the deadline again.
@@ -21,7 +21,7 @@ export async function restoreDeadlines(
   deadlines: Deadlines,
   isCurrent: () => boolean,
 ): Promise<void> {
-  const scans = [stateTable.deadlines, stateTable.groups, stateTable.locks, stateTable.delays].map(
+  const scans = [stateTable.locks, stateTable.groups, stateTable.delays, stateTable.deadlines].map(
     (table) => ({
       table,
       scan: store.scan(table, soleRow, null),

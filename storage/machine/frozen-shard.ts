@@ -1,8 +1,10 @@
 import type { FeatureLevel } from "../../cluster/feature-level.ts";
 import type { Ownership } from "../arcs/ownership.ts";
+import type { ClockTime } from "../commands/time-commands.ts";
 import type { FrozenState } from "../state/frozen-state.ts";
 import { stateTable } from "../state/state-tables.ts";
 import type { PreparedPart } from "../transactions/rows.ts";
+import type { IsOverdue } from "./deadlines/horizon.ts";
 import type { ShardTables } from "./shard-tables.ts";
 
 /** The state of a data shard at one applied index, for a backup. The caller must close `state`. */
@@ -11,7 +13,8 @@ export interface FrozenShard {
   readonly ownership: Ownership;
   readonly prepared: readonly PreparedPart[];
   /** The stored time of the expiry clock. */
-  readonly clockMs: number;
+  readonly time: ClockTime;
+  readonly isOverdue: IsOverdue;
   readonly level: FeatureLevel;
 }
 
@@ -30,14 +33,16 @@ export function freezeShard({
   store,
   arcs,
   ledger,
-  deadlines,
+  clock,
+  horizon,
   features,
 }: ShardTables): FrozenShard {
   return {
     state: store.freeze(scanned),
     ownership: arcs.ownership,
     prepared: [...ledger.parts.values()],
-    clockMs: deadlines.expiryClock.storedMs,
+    time: clock.stored,
+    isOverdue: horizon.view(),
     level: features.level,
   };
 }

@@ -1,4 +1,5 @@
 import { Revision } from "../../cluster/types.ts";
+import { targetsOfCommand } from "../commands/command-table.ts";
 import {
   type BatchCommand,
   type BatchedWrite,
@@ -8,7 +9,7 @@ import {
   done,
   type ResultOf,
 } from "../commands/commands.ts";
-import { asAbridged } from "../commands/outcome-codec.ts";
+import { asAbridged, recordIn } from "../commands/outcome-codec.ts";
 import type { Checkpoint } from "../commands/time-commands.ts";
 import type { PostponedExpiration } from "../transactions/rows.ts";
 import { KeyCommands } from "./keys/key-commands.ts";
@@ -27,23 +28,24 @@ export type Handlers = {
 interface Tables extends ShardTables, Pick<TransactionStepsOptions, "view" | "onUnlocked"> {
   /** Applies a write, unless its Idempotency-Key has an answer. */
   readonly applyOnce: (write: BatchedWrite) => CommandOutcome;
-  readonly onExpired: () => void;
 }
 
 /** Returns the functions that apply commands to these tables. */
 export function handlersOf(tables: Tables): Handlers {
-  const { store, locks, groups, queues, idempotency, restore, ledger, arcSteps } = tables;
+  const { store, clock, locks, groups, queues, idempotency, restore, ledger, arcSteps } = tables;
   const keyCommands = new KeyCommands(tables);
-  const end = (due: PostponedExpiration) =>
-    store.stored.readingOnce(() => expire(due, tables, keyCommands));
-  const steps = new TransactionSteps({ ...tables, expire: end });
+  const { end, endUnlessLocked, endOverdue } = endingsOf(tables, keyCommands);
+  const steps = new TransactionSteps({ ...tables, expire: end, endOverdue });
   return {
     put: (command) => keyCommands.put(command),
     delete: (command) => keyCommands.delete(command),
     increment: (command) => keyCommands.update(command),
     append: (command) => keyCommands.update(command),
     touch: (command) => keyCommands.touch(command),
-    transaction: (command) => tables.transactions.run(command),
+    transaction: (command) => {
+      targetsOfCommand(command).forEach(endOverdue);
+      return tables.transactions.run(command);
+    },
     txn_prepare: (command) => steps.prepare(command),
     txn_decide: (command) => steps.decide(command),
     txn_finish: done((command) => steps.finish(command)),
@@ -73,16 +75,14 @@ export function handlersOf(tables: Tables): Handlers {
     restore_discard: (command) => restore.discard(command),
     restore_drop: (command) => restore.drop(command),
     restore_locks: (command) => restore.loadLocks(command),
-    expire: done((command) => {
-      if (!ledger.postpones(command)) {
-        end(command);
-      }
-    }),
+    expire: done(endUnlessLocked),
+    horizon: done(({ lifeMs }) => tables.horizon.advance(Math.min(lifeMs, clock.stored.lifeMs))),
     ttl_checkpoint: done(({ remaining }) =>
-      remaining.forEach((each) => checkpoint(each, null, tables)),
+      remaining.forEach((each) => checkpoint(each, clock.entry?.lifeMs ?? null, tables)),
     ),
     expiry_clock: done((command) => {
-      if (tables.deadlines.expiryClock.advance(command)) {
+      const { features, clockOffers } = tables;
+      if (features.predates("stamped_time") && clock.advance(command, clockOffers.isOwn(command))) {
         command.remaining.forEach((each) => checkpoint(each, command.toMs, tables));
       }
     }),
@@ -113,15 +113,15 @@ export function applyCommand<Type extends Command["type"]>(
 
 /**
  * Applies the writes of a batch. Its result must fit into a message between nodes, so it has no
- * more previous values than that of a transaction. Leaders admit only batches far below this limit.
+ * more values than that of a transaction. Leaders admit only batches far below this limit.
  */
 function batch({ writes }: BatchCommand, tables: Tables): ResultOf<"batch"> {
   let room = tables.transactionAnswerBytesMax;
   const outcomes = writes.map((write) => {
     const outcome = tables.applyOnce(write);
-    const previous = "previous" in outcome.result ? outcome.result.previous : null;
-    room -= previous?.value.length ?? 0;
-    return previous !== null && room < 0 ? asAbridged(outcome) : outcome;
+    const record = recordIn(outcome.result);
+    room -= record?.value.length ?? 0;
+    return record !== null && room < 0 ? asAbridged(outcome) : outcome;
   });
   return { type: "batch", outcomes };
 }
@@ -136,6 +136,25 @@ function stage(command: CommandOf<"restore_stage">, { restore, locks, nextRevisi
   return result;
 }
 
+/** Returns the functions that end deadlines. */
+function endingsOf(tables: Tables, keyCommands: KeyCommands) {
+  const { store, ledger, keys, horizon } = tables;
+  const end = (due: PostponedExpiration): void =>
+    store.stored.readingOnce(() => expire(due, tables, keyCommands));
+  const endUnlessLocked = (due: PostponedExpiration): void => {
+    if (!ledger.postpones(due)) {
+      end(due);
+    }
+  };
+  const endOverdue = (key: Uint8Array): void => {
+    const { record } = keys.findStored(key, false);
+    if (record !== null && (record.dueMs ?? Infinity) <= horizon.lifeMs) {
+      endUnlessLocked({ kind: "key", key, owner: "", deadlineRevision: record.deadlineRevision });
+    }
+  };
+  return { end, endUnlessLocked, endOverdue };
+}
+
 function expire(command: PostponedExpiration, tables: Tables, keyCommands: KeyCommands): void {
   const { kind, key, owner, deadlineRevision } = command;
   if (kind === "group") {
@@ -145,9 +164,7 @@ function expire(command: PostponedExpiration, tables: Tables, keyCommands: KeyCo
     tables.deadlines.removeStale({ kind, key, owner }, deadlineRevision);
   } else if (kind !== "key") {
     tables.locks.expire(kind, key, owner, deadlineRevision);
-  } else if (keyCommands.expire(key, deadlineRevision)) {
-    tables.onExpired();
-  } else {
+  } else if (!keyCommands.expire(key, deadlineRevision)) {
     tables.deadlines.removeStale({ kind, key, owner }, deadlineRevision);
   }
 }
@@ -159,7 +176,10 @@ function checkpoint(record: Checkpoint, clockMs: number | null, tables: Tables):
     return;
   }
   if (kind === "key" || kind === "delay") {
-    tables.keys.checkpoint(key, revision, time, kind);
+    const { entry } = tables.clock;
+    return entry === null
+      ? tables.oldRows.checkpoint(kind, key, revision, time)
+      : tables.keys.convert({ ...record, kind }, entry);
   } else if (kind === "group") {
     tables.groups.checkpoint(key, revision, time);
   } else {

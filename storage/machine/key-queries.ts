@@ -8,7 +8,8 @@ import {
   type KeyRecord,
   type TransactionCommand,
 } from "../commands/commands.ts";
-import { decodeStoredRecord, groupOf, type KeyTable, type StoredRecord } from "./keys/key-table.ts";
+import { decodeStoredRecord, groupOf, type StoredRecord } from "./keys/key-record.ts";
+import type { KeyTable } from "./keys/key-table.ts";
 import { endOfPrefix, keyAfter, latin1Of } from "../disk/key-ranges.ts";
 import { decodeHolder, decodeStoredLock } from "./locks/lock-row.ts";
 import { lockView, type LockTable } from "./locks/lock-table.ts";
@@ -43,9 +44,9 @@ import { type ChangeHistory, withPrevious } from "./keys/change-history.ts";
 import { withManifest } from "../commands/large-manifest.ts";
 import { sharesLane } from "../commands/lock-commands.ts";
 import type { HeldLocksQuery, MovedLock } from "../commands/moved-locks.ts";
-import { expiryClockOf } from "./deadlines/expiry-clock.ts";
 import { asMoved } from "./restore/moved-locks.ts";
 import { jobWithRest, withJob } from "../commands/job-state.ts";
+import { OverdueKeys } from "./keys/overdue-keys.ts";
 import type { ShardTables } from "./shard-tables.ts";
 
 type Tables = ShardTables & { readonly history: ChangeHistory };
@@ -102,7 +103,7 @@ export class KeyQueries {
       case "get_many":
         return this.#getMany(query);
       case "scan":
-        return this.#scan(query).then((answer) => this.#withVerdict(query, answer));
+        return this.#scanWithVerdict(query);
       case "lock":
         return { type: "lock", lock: this.#locks.view(query.lock), ...this.#asOf() };
       case "locks":
@@ -198,7 +199,13 @@ export class KeyQueries {
     return { type: "get_many", records, ...this.#asOf() };
   }
 
-  async #scan(query: ScanQuery): Promise<QueryResult> {
+  async #scanWithVerdict(query: ScanQuery): Promise<QueryResult> {
+    const overdue = new OverdueKeys(this.#tables.horizon, query);
+    const answer = await this.#scan(query, overdue);
+    return overdue.hasChanged ? answer : this.#withVerdict(query, answer);
+  }
+
+  async #scan(query: ScanQuery, overdue: OverdueKeys): Promise<QueryResult> {
     const { start, end, limit, bytesMax } = query;
     const asOf = this.#asOf();
     const items: ScanItem[] = [];
@@ -206,7 +213,7 @@ export class KeyQueries {
       const none = query.mode === "count" && { counted: { count: 0, next: null } };
       return { type: "scan", items, more: false, ...none, ...asOf };
     }
-    const isClosed = asOf.revision >= (query.at ?? 0);
+    const isClosed = asOf.revision >= (query.at ?? 0) && overdue.isKnown;
     const earlier = isClosed ? earlierKeys(this.#tables.history, query) : null;
     if (earlier === null) {
       return { type: "expired", ...asOf };
@@ -243,12 +250,17 @@ export class KeyQueries {
           return false;
         }
         const { key, previous } = change;
-        const fits = previous === null || add(key, this.#withPresentGroup(key, previous));
+        const isAbsent = previous === null || overdue.wasHidden(change);
+        const fits = isAbsent || add(key, this.#withPresentGroup(key, previous));
         if (!fits || order === 0) {
           return fits;
         }
       }
-      return row === null || add(row.key, decodeStoredRecord(row.body));
+      if (row === null) {
+        return true;
+      }
+      const record = decodeStoredRecord(row.body);
+      return overdue.hides(row.key, record) || add(row.key, record);
     };
     const range = { table: stateTable.keys, start, end, limit, reverse };
     const more = (await this.#eachRow(range, addUpTo)) || !addUpTo(null);
@@ -323,6 +335,7 @@ export class KeyQueries {
     const table = ofGroups ? stateTable.groups : stateTable.keys;
     let next: Uint8Array | null = null;
     let bytes = 0;
+    const overdue = new OverdueKeys(this.#tables.horizon);
     await this.#eachRow({ table, start, end: null, limit: contentsMax }, ({ key: name, body }) => {
       if (items.length === contentsMax || bytes >= restoreReadBytesMax) {
         next = name;
@@ -330,6 +343,9 @@ export class KeyQueries {
       }
       bytes += name.length + body.length;
       const record = ofGroups ? null : decodeStoredRecord(body);
+      if (record !== null && overdue.hides(name, record)) {
+        return true;
+      }
       const id = groupOf(record);
       const group = id === null ? null : this.#groups.nameOf(id);
       const digest = record === null ? 0 : digestOfKey({ ...record, group });
@@ -342,7 +358,7 @@ export class KeyQueries {
   /** The history does not name the TTL group of a record. */
   #withPresentGroup(key: Uint8Array, record: KeyRecord): StoredRecord {
     const group = record.ttlMs === groupTtlMs ? groupOf(this.#keys.find(key, false).record) : null;
-    return { ...record, deadlineRevision: group ?? Revision(0) };
+    return { ...record, deadlineRevision: group ?? Revision(0), dueMs: null, delay: null };
   }
 
   async #listLocks({ prefix, start, limit, lane }: LocksQuery): Promise<QueryResult> {
@@ -376,7 +392,7 @@ export class KeyQueries {
   async #heldLocks({ start }: HeldLocksQuery): Promise<QueryResult> {
     const asOf = this.#asOf();
     this.#locks.flush();
-    const clockMs = expiryClockOf(this.#store);
+    const clockMs = this.#tables.clock.stored.lifeMs;
     const locks: MovedLock[] = [];
     let next: Uint8Array | null = null;
     let rows = 0;
@@ -423,13 +439,11 @@ export class KeyQueries {
         if (rows.length === 0) {
           return false;
         }
-        for (const row of rows) {
-          if (isVisible?.(row.key) === false) {
-            count = rowsPerStep;
-          } else if (!take(row)) {
-            return true;
-          }
+        if (rows.some((row) => isVisible?.(row.key) !== false && !take(row))) {
+          return true;
         }
+        // Some rows may have been left out, and many more like them may follow.
+        count = Math.min(rowsPerStep, 2 * count);
       }
     } finally {
       await scan.close();
@@ -444,7 +458,8 @@ export class KeyQueries {
   }
 
   #live(key: Uint8Array, record: StoredRecord, value = record.value): LiveRecord {
-    const job = record.job && jobWithRest(record, (ms) => this.#keys.remainingMs(key, ms, "delay"));
+    const job =
+      record.job && jobWithRest(record, (ms) => this.#keys.remainingMs(key, record, "delay", ms));
     return withJob(job, withManifest(record.large, this.#timed(key, record, value)));
   }
 
@@ -454,7 +469,10 @@ export class KeyQueries {
       const time = this.#groups.timeOf(record.deadlineRevision);
       return { value, contentType, createRevision, modRevision, version, ...time };
     }
-    const expiresInMs = ttlMs === null ? null : this.#keys.remainingMs(key, ttlMs);
+    const expiresInMs =
+      ttlMs === null
+        ? null
+        : (record.expiresInMs ?? this.#keys.remainingMs(key, record, "key", ttlMs));
     return { value, contentType, createRevision, modRevision, version, ttlMs, expiresInMs };
   }
 

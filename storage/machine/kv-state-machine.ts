@@ -16,7 +16,8 @@ import { decodeCommandEnvelope } from "../commands/command-codec.ts";
 import { deadlineOf, keysOf, targetsOfCommand } from "../commands/command-table.ts";
 import type { DeadlineKind, LeaderView } from "../commands/description.ts";
 import type { Command, CommandEnvelope, LockParty, RequestId } from "../commands/commands.ts";
-import { decodeEntryPayload } from "../commands/entry-payload.ts";
+import { decodeEntryPayload, timeOfPayload } from "../commands/entry-payload.ts";
+import type { ClockTime } from "../commands/time-commands.ts";
 import { KeyQueries } from "./key-queries.ts";
 import type { KvStateMachineOptions } from "./machine-options.ts";
 import { restoreDeadlines } from "./deadline-restore.ts";
@@ -132,20 +133,42 @@ export class KvStateMachine extends StoredMachine implements StateMachine {
   }
 
   get deadlineCount(): number {
-    return this.#tables.deadlines.size;
+    return this.#tables.deadlines.size + this.#tables.index.size;
   }
 
-  /** Estimated memory of these deadlines. */
+  /** Estimated memory of those deadlines that every replica keeps there. */
   get deadlineBytes(): number {
     return this.#tables.deadlines.bytes;
   }
 
-  /** Returns the kind of deadline that applying a command now could add, or null. */
+  /** Returns the kind of deadline that applying a command now could add to memory, or null. */
   deadlineAddedBy({ command, idempotency }: Omit<CommandEnvelope, "request">): DeadlineKind | null {
     const kind = deadlineOf(command, this.view);
+    if (kind === "key" && this.#hasTime) {
+      return null;
+    }
     const isRetry =
       kind !== null && idempotency && this.#tables.idempotency.isAnswered(idempotency, command);
     return isRetry === true ? null : kind;
+  }
+
+  get #hasTime(): boolean {
+    return !this.#tables.features.predates("stamped_time");
+  }
+
+  /** Returns the time for a log entry that this replica proposes now, as the leader. */
+  timeOfEntry(): ClockTime | undefined {
+    return this.#hasTime ? this.#tables.clock.stamp() : undefined;
+  }
+
+  logged(entries: readonly Entry[]): void {
+    const last = entries.findLast(
+      ({ type, payload }) => type === "command" && timeOfPayload(payload),
+    );
+    const time = last && timeOfPayload(last.payload);
+    if (time !== undefined) {
+      this.#tables.clock.follow(time);
+    }
   }
 
   apply(entry: Entry, configuration: Configuration): readonly AppliedOutcome[] {
@@ -236,12 +259,15 @@ export class KvStateMachine extends StoredMachine implements StateMachine {
       this.#tables.locks.flush();
     }
     // Delays keep running: nobody renews them, so the time that has passed on a standby counts.
-    this.#tables.deadlines.clear(keepsDelays);
+    const { clock, deadlines, index } = this.#tables;
+    clock.restart();
+    index.rewind();
+    deadlines.removeAll((each) => !(keepsDelays && each.kind === "delay" && each.clock === "own"));
     this.#restoreDeadlines();
   }
 
   get hasBacklog(): boolean {
-    return this.#tables.deadlines.hasBacklog;
+    return this.#tables.deadlines.hasBacklog || this.#tables.checkpoints.hasBacklog;
   }
 
   dueCommands(
@@ -253,10 +279,11 @@ export class KvStateMachine extends StoredMachine implements StateMachine {
     if (this.#restoreFailure !== null) {
       throw this.#restoreFailure;
     }
-    if (this.isLoading || this.isClosed || this.#options.isTimeStopped?.() === true) {
-      return this.#options.isStandby?.() === true ? this.#due.ofStandby() : [];
-    }
     return this.#due.take(limit, scope, onException);
+  }
+
+  lastCommand(): Uint8Array | null {
+    return this.#due.last();
   }
 
   /** Returns all rows as they are now, for a backup. The caller must close the result. */
@@ -305,17 +332,21 @@ export class KvStateMachine extends StoredMachine implements StateMachine {
     return this.#tables.retryWindows.has(request);
   }
 
-  /** Resolves when the deadlines of the opened state have been read. */
-  deadlinesRestored(): Promise<void> {
-    return this.#restoring;
+  /** Resolves when the reads of deadlines that are under way have ended. */
+  async deadlinesRead(): Promise<void> {
+    await this.#restoring;
+    await this.#tables.index.settled();
   }
 
   #applyPayload(entry: Entry): readonly AppliedOutcome[] {
-    const { floor, commands, stamp } = decodeEntryPayload(entry.payload);
+    const { floor, commands, stamp, time } = decodeEntryPayload(entry.payload);
     this.#floor = floor;
     this.feed.begin(stamp);
     if (stamp !== undefined) {
       this.#tables.features.raiseTo(ruleChanges.feed);
+    }
+    if (time !== undefined) {
+      this.#tables.clock.begin(time);
     }
     return commands.map((bytes) => {
       const envelope = decodeCommandEnvelope(bytes);

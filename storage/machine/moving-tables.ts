@@ -6,6 +6,7 @@ import { type MovingTable, storeRow } from "../arcs/moving-table.ts";
 import * as field from "../codec/fields.ts";
 import { decodeWith, encodeWith } from "../codec/wire-codec.ts";
 import { decodeOutcome } from "../commands/outcome-codec.ts";
+import type { ClockTime } from "../commands/time-commands.ts";
 import type { Idempotency } from "../retries/idempotency.ts";
 import {
   answersOfRow,
@@ -15,21 +16,27 @@ import {
   nameBytes,
   writeAnswer,
 } from "../retries/answer-rows.ts";
-import { expiryClockOf, remainingAt, type StoredTime } from "./deadlines/expiry-clock.ts";
+import { type ExpiryClock, remainingAt, type StoredTime } from "./deadlines/expiry-clock.ts";
 import type { StateRow } from "../state/state-scan.ts";
 import type { TableOptions } from "../state/state-store.ts";
 import { stateTable } from "../state/state-tables.ts";
 import { deadlinesOfRow } from "./deadline-restore.ts";
 import type { DeadlineId, Deadlines } from "./deadlines/deadlines.ts";
+import type { Horizon } from "./deadlines/horizon.ts";
 import {
   decodeKeyDeadline,
-  decodeStoredRecord,
-  groupOf,
   type KeyDeadlineKind,
   tableOf,
   writeKeyDeadline,
+} from "./deadlines/old-rows.ts";
+import {
+  decodeStoredRecord,
+  dueAfter,
+  groupOf,
+  type StoredRecord,
   writeStoredRecord,
-} from "./keys/key-table.ts";
+} from "./keys/key-record.ts";
+import { type KeyTable, restOf } from "./keys/key-table.ts";
 import type { StoredParty } from "./locks/lock-queue.ts";
 import { decodeHolder, decodeStoredLock, writeStoredLock } from "./locks/lock-row.ts";
 import type { LockTable } from "./locks/lock-table.ts";
@@ -37,7 +44,10 @@ import { decodeStoredGroup, type TtlGroups, writeStoredGroup } from "./keys/ttl-
 import { uploadOfRow } from "../large/rows.ts";
 
 interface MovingTablesOptions extends TableOptions {
+  readonly clock: ExpiryClock;
   readonly deadlines: Deadlines;
+  readonly horizon: Horizon;
+  readonly keys: KeyTable;
   readonly locks: LockTable;
   readonly groups: TtlGroups;
   readonly idempotency: Idempotency;
@@ -61,30 +71,69 @@ export function movingTablesOf(options: MovingTablesOptions): readonly MovingTab
   ];
 }
 
+/** A packed record has its remaining times in place of its due times. 0 stands for overdue. */
 function keysTable(options: MovingTablesOptions): MovingTable {
-  const withGroup = (body: Uint8Array, idFor: (id: Revision) => Revision): Uint8Array => {
+  const { clock, horizon, keys } = options;
+  const changed = (
+    body: Uint8Array,
+    change: (record: StoredRecord) => StoredRecord,
+  ): Uint8Array => {
     const record = decodeStoredRecord(body);
-    const id = groupOf(record);
-    return id === null
-      ? body
-      : encodeWith(writeStoredRecord, { ...record, deadlineRevision: idFor(id) });
+    const next = change(record);
+    return next === record ? body : encodeWith(writeStoredRecord, next);
   };
+  const restsOf = (key: Uint8Array, record: StoredRecord, now: ClockTime): StoredRecord =>
+    withDues(record, (dueMs, time) =>
+      time === "lifeMs" && horizon.passed()(key, dueMs) ? 0 : Math.max(1, restOf(dueMs, now[time])),
+    );
   return {
     table: stateTable.keys,
-    comparedBytes: ({ body }) => withGroup(body, () => noRevision),
-    withUniqueIds: (body) => withGroup(body, (id) => distinctId(options, id)),
-    store: (key, body) =>
-      storeRow(
-        options.store,
-        stateTable.keys,
-        key,
-        body && withGroup(body, (id) => ownId(options, id)),
+    pack: ({ key, body }, isLive) =>
+      changed(body, (record) => restsOf(key, record, isLive ? clock.reading() : clock.stored)),
+    comparedBytes: ({ body }) =>
+      changed(body, (record) =>
+        withDues(
+          withGroup(record, () => noRevision),
+          () => 0,
+        ),
       ),
+    withUniqueIds: (body) =>
+      changed(body, (record) => withGroup(record, (id) => distinctId(options, id))),
+    needsTime: (body) => hasDues(decodeStoredRecord(body)),
+    store: (key, body) => {
+      const sent = body && withGroup(decodeStoredRecord(body), (id) => ownId(options, id));
+      const record =
+        sent && withDues(sent, (restMs, time) => restMs && dueAfter(clock.stored[time], restMs));
+      keys.replace(keys.findStored(key), record);
+    },
   };
 }
 
+function withGroup(record: StoredRecord, idFor: (id: Revision) => Revision): StoredRecord {
+  const id = groupOf(record);
+  return id === null ? record : { ...record, deadlineRevision: idFor(id) };
+}
+
+function hasDues({ dueMs, delay }: StoredRecord): boolean {
+  return dueMs !== null || delay !== null;
+}
+
+function withDues(
+  record: StoredRecord,
+  change: (dueMs: number, time: keyof ClockTime) => number,
+): StoredRecord {
+  const { dueMs, delay } = record;
+  return hasDues(record)
+    ? {
+        ...record,
+        dueMs: dueMs === null ? null : change(dueMs, "lifeMs"),
+        delay: delay && { ...delay, dueMs: change(delay.dueMs, "delayMs") },
+      }
+    : record;
+}
+
 function locksTable(options: MovingTablesOptions): MovingTable {
-  const { locks, nextRevision } = options;
+  const { clock, locks, nextRevision } = options;
   const changed = (
     { key, body }: StateRow,
     change: (party: StoredParty, of: DeadlineId) => Partial<StoredParty>,
@@ -102,10 +151,13 @@ function locksTable(options: MovingTablesOptions): MovingTable {
     return encodeWith(writeStoredLock, { lock, version: 2 });
   };
   // A recovery of the taker has ended only the locks that it had then.
-  const kept = (row: StateRow): Uint8Array =>
-    locks.ended.has(decodeHolder(row.body))
-      ? changed(row, () => ({ deadlineRevision: nextRevision() }))
-      : row.body;
+  const kept = (row: StateRow): Uint8Array => {
+    const hasEnded = locks.ended.has(decodeHolder(row.body));
+    const clockMs = clock.entry?.lifeMs ?? null;
+    return changed(row, () =>
+      hasEnded ? { clockMs, deadlineRevision: nextRevision() } : { clockMs },
+    );
+  };
   return {
     table: stateTable.locks,
     pack: (row, isLive) =>
@@ -157,7 +209,7 @@ function answersTable({ idempotency }: MovingTablesOptions): MovingTable {
 }
 
 function groupsTable(options: MovingTablesOptions): MovingTable {
-  const { store, groups } = options;
+  const { store, clock, groups } = options;
   return {
     table: stateTable.groups,
     obstacle: ({ key, body }, moves) =>
@@ -181,7 +233,8 @@ function groupsTable(options: MovingTablesOptions): MovingTable {
         groups.setName(decodeStoredGroup(old).id, null);
       }
       const sent = body && decodeStoredGroup(body);
-      const group = sent && { ...sent, id: ownId(options, sent.id) };
+      const clockMs = clock.entry?.lifeMs ?? null;
+      const group = sent && { ...sent, id: ownId(options, sent.id), clockMs };
       if (group !== null) {
         groups.setName(group.id, key);
       }
@@ -216,14 +269,13 @@ function distinctId({ store }: MovingTablesOptions, id: Revision): Revision {
 
 /** Returns a time that does not depend on the donor's expiry clock, and is never too short. */
 function timeLeft(
-  { store, deadlines }: MovingTablesOptions,
+  { clock, deadlines }: MovingTablesOptions,
   of: DeadlineId,
   stored: StoredTime,
   isLive: boolean,
 ): StoredTime {
   const liveMs = isLive ? deadlines.remainingMs(of) : null;
-  const nowMs = liveMs === null && stored.clockMs !== null ? expiryClockOf(store) : 0;
-  return { remainingMs: liveMs ?? remainingAt(stored, nowMs), clockMs: null };
+  return { remainingMs: liveMs ?? remainingAt(stored, clock.stored.lifeMs), clockMs: null };
 }
 
 /** Replaces a row and its deadlines. They run from now, but end nothing before the activation. */

@@ -10,8 +10,15 @@ import { ShardFeatures } from "../state/shard-features.ts";
 import type { StateStore, TableOptions } from "../state/state-store.ts";
 import { stateTable } from "../state/state-tables.ts";
 import { TransactionLedger } from "../transactions/ledger.ts";
+import { Checkpoints } from "./deadlines/checkpoints.ts";
 import { Deadlines } from "./deadlines/deadlines.ts";
-import { groupOf, KeyTable } from "./keys/key-table.ts";
+import { DueIndex } from "./deadlines/due-index.ts";
+import { ExpiryClock } from "./deadlines/expiry-clock.ts";
+import { Horizon } from "./deadlines/horizon.ts";
+import { ClockOffers } from "./deadlines/level-8.ts";
+import { OldRows } from "./deadlines/old-rows.ts";
+import { groupOf } from "./keys/key-record.ts";
+import { KeyTable } from "./keys/key-table.ts";
 import { LockTable } from "./locks/lock-table.ts";
 import type { KvStateMachineOptions } from "./machine-options.ts";
 import { movingTablesOf } from "./moving-tables.ts";
@@ -20,10 +27,20 @@ import { ShardRestore } from "./restore/shard-restore.ts";
 import { Transactions } from "./keys/transactions.ts";
 import { TtlGroups } from "./keys/ttl-groups.ts";
 
-/** The tables that hold what clients have stored. */
-interface DataTables extends TableOptions {
-  readonly features: ShardFeatures;
+/** The tables that say when records expire. */
+interface TimeTables extends TableOptions {
+  readonly clock: ExpiryClock;
   readonly deadlines: Deadlines;
+  readonly index: DueIndex;
+  readonly horizon: Horizon;
+  readonly oldRows: OldRows;
+  readonly checkpoints: Checkpoints;
+  readonly clockOffers: ClockOffers;
+}
+
+/** The tables that hold what clients have stored. */
+interface DataTables extends TimeTables {
+  readonly features: ShardFeatures;
   readonly keys: KeyTable;
   readonly feed: StoredFeed;
   readonly large: LargeTables;
@@ -112,18 +129,27 @@ export function tablesOf(
 ): ShardTables {
   const { limits, shard } = options;
   const { clock } = options.deadlines;
-  const data = dataTablesOf(store, options, floor, () => arcs);
-  const { features, locks, groups, deadlines, queues, idempotency } = data;
+  const ledger = new TransactionLedger(store, limits, clock);
+  const nextRevision = (): Revision => store.nextRevision(floor());
+  const isStopped = (): boolean =>
+    restore.isLoading || restore.gate.isClosed || options.isTimeStopped?.() === true;
+  const time = timeTablesOf({ store, nextRevision }, options, {
+    ledger,
+    arcs: () => arcs,
+    isStopped,
+  });
+  const data = dataTablesOf(time, options, () => arcs);
+  const { features, locks, groups, deadlines, index, queues, idempotency } = data;
+  const restore: ShardRestore = new ShardRestore(data);
   const arcs: ShardArcs = new ShardArcs(store, movingTablesOf(data), () => {
     groups.endEntry();
     locks.flush();
   });
-  const ledger = new TransactionLedger(store, limits, clock);
   const home = (): ShardId | null => (features.predates("transactions_over_shards") ? null : shard);
   return {
     ...data,
     retryWindows: new RetryWindows(store, limits),
-    restore: new ShardRestore(data),
+    restore,
     transactions: new Transactions({ ...data, home }),
     ledger,
     arcs,
@@ -132,8 +158,13 @@ export function tablesOf(
       arcs,
       ledger,
       hasOldAnswers: () => idempotency.hasOldKeys,
-      onAligned: () => queues.reload(),
+      hasTime: () => time.clock.entry !== null,
+      onAligned: () => {
+        queues.reload();
+        index.rewind();
+      },
       onMoved: (past) => {
+        index.rewind();
         if (past.activated !== null) {
           deadlines.beginGrace();
           queues.reload();
@@ -145,22 +176,53 @@ export function tablesOf(
   };
 }
 
+/** The other parts of a shard on which expiry depends. */
+interface ExpiryContext {
+  readonly ledger: TransactionLedger;
+  readonly arcs: () => ShardArcs;
+  readonly isStopped: () => boolean;
+}
+
+function timeTablesOf(
+  { store, nextRevision }: TableOptions,
+  { deadlines: options }: KvStateMachineOptions,
+  { ledger, arcs, isStopped }: ExpiryContext,
+): TimeTables {
+  const clock = new ExpiryClock({ store, clock: options.clock, isStopped });
+  const checkpoints = new Checkpoints(options);
+  const deadlines = new Deadlines(options, clock, checkpoints);
+  const owns = (key: Uint8Array): boolean => arcs().ownership.owns(key);
+  return {
+    store,
+    nextRevision,
+    clock,
+    deadlines,
+    index: new DueIndex({ store, deadlines, owns, reofferMs: options.reofferMs }),
+    horizon: new Horizon({ store, nextRevision, ledger, transfer: () => arcs().transfer }),
+    oldRows: new OldRows(store, deadlines),
+    checkpoints,
+    clockOffers: new ClockOffers(options, clock, checkpoints),
+  };
+}
+
 function dataTablesOf(
-  store: StateStore,
+  time: TimeTables,
   options: KvStateMachineOptions,
-  floor: () => Revision,
   arcs: () => ShardArcs,
 ): DataTables {
+  const { store, nextRevision, deadlines } = time;
   const { limits } = options;
   const { clock, reofferMs } = options.deadlines;
   const features = new ShardFeatures(store);
-  const deadlines = new Deadlines(options.deadlines, store, features);
-  const nextRevision = (): Revision => store.nextRevision(floor());
-  const large: LargeTables = new LargeTables(store, (key) => keys.find(key).record?.large);
+  const large: LargeTables = new LargeTables(store, (key) => keys.findStored(key).record?.large);
   const feed = new StoredFeed(store, () => store.revision);
-  const keys = new KeyTable(store, deadlines, large.uploads, (id, key) => groups.left(id, key), {
+  const keys: KeyTable = new KeyTable({
+    ...time,
+    features,
     feed,
-    groupWith: (id) => groups.withId(id),
+    uploads: large.uploads,
+    groups: () => groups,
+    onExpired: () => options.onExpired?.(),
   });
   const groups: TtlGroups = new TtlGroups({ store, deadlines, keys, features, feed, nextRevision });
   const locks = new LockTable({
@@ -190,9 +252,8 @@ function dataTablesOf(
     },
   });
   return {
-    store,
+    ...time,
     features,
-    deadlines,
     keys,
     feed,
     large,
@@ -200,7 +261,6 @@ function dataTablesOf(
     groups,
     queues,
     idempotency,
-    nextRevision,
     revision: () => store.revision,
     transactionAnswerBytesMax: limits.transactionAnswerBytesMax,
   };

@@ -41,8 +41,6 @@ const sharedLockShare = 1 / 32;
 /** Size from which a put covers the read of the old value. */
 const coveringBytesMin = 1024;
 
-type KeyOperation = TransactionOperation | Extract<Command, { type: "touch" }>;
-
 /**
  * Estimates the size of the records that commands read. This can be much more than the size of the
  * request: a `touch` of a few bytes rewrites the whole value. An estimate takes into account that
@@ -130,7 +128,7 @@ class Tally implements RowSizes {
       : this.ofLock(key) + this.#store.lengthOf(stateTable.keys, key);
   }
 
-  ofOperations(operations: readonly KeyOperation[]): number {
+  ofOperations(operations: readonly TransactionOperation[]): number {
     let bytes = 0;
     for (const operation of operations) {
       const keyBytes = this.ofKey(operation.key);
@@ -180,7 +178,7 @@ class Tally implements RowSizes {
  * Returns the size of an old value that the size of the request already accounts for. A put at most
  * reads the old value, which costs little beside replicating a new one of the same size.
  */
-function coveredBytesOf(operation: KeyOperation): number {
+function coveredBytesOf(operation: TransactionOperation): number {
   const isPlain = operation.type === "put" && !operation.wantPrevious;
   return isPlain && operation.value.length >= coveringBytesMin ? operation.value.length : 0;
 }
@@ -189,12 +187,12 @@ function rowOf(table: number, key: Uint8Array): string {
   return `${table} ${latin1Of(key)}`;
 }
 
-function groupJoinedBy(operation: KeyOperation): Uint8Array | null {
+function groupJoinedBy(operation: TransactionOperation): Uint8Array | null {
   return "ttlMs" in operation && isGroup(operation.ttlMs) ? operation.ttlMs.group : null;
 }
 
 /** Returns how an operation can make its value and its TTL group larger. */
-function growthsOf(operation: KeyOperation): readonly RowGrowth[] {
+function growthsOf(operation: TransactionOperation): readonly RowGrowth[] {
   const { type, key } = operation;
   const growths: RowGrowth[] = [];
   if (type === "append" || (type === "put" && operation.value.length >= replacementBytesMin)) {
@@ -249,11 +247,6 @@ export function expirationBytesOf(of: DeadlineId, store: StateStore): number {
   return isCold && store.keyOnDisk(stateTable.keys, of.key) !== null
     ? unreadBytes
     : store.stored.readingOnce(() => bytesEndedWith(of, store));
-}
-
-/** Returns the size of the row that a checkpoint of a lock or a TTL group rewrites. */
-export function checkpointBytesOf({ kind, key }: DeadlineId, store: StateStore): number {
-  return store.lengthOf(kind === "group" ? stateTable.groups : stateTable.locks, key);
 }
 
 const judgedBytesMax = 2 * stateLimits.transactionAnswerBytesMax;

@@ -124,7 +124,7 @@ class Rows implements RowCollector {
       if (isGroup(ttlMs)) {
         this.ofGroup(ttlMs.group);
       }
-      if (typeof ttlMs === "number" || this.#view.hasDeadline("key", key)) {
+      if (this.#view.hasDeadline("key", key)) {
         this.#add(stateTable.deadlines, key);
       }
       if (operation.type !== "get" && operation.fence !== null) {

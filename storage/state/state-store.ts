@@ -90,6 +90,7 @@ export class StateStore {
   #adoption: "unstaged" | "staged" | null = null;
   #installing: AppliedRecord | null = null;
   #isTorn = false;
+  #isApplying = false;
 
   /**
    * Opens a shard's state. Throws a StoreFailure when its applied record is missing or damaged.
@@ -181,6 +182,11 @@ export class StateStore {
     return this.#isTorn;
   }
 
+  /** Whether an entry is being applied, so that no result may depend on this replica's clocks. */
+  get isApplying(): boolean {
+    return this.#isApplying;
+  }
+
   /**
    * Runs `apply` with the applied index at `entry`. If it throws, index and revision go back,
    * because watches take them for proof that they have all changes. The rows go back to the last
@@ -190,6 +196,7 @@ export class StateStore {
     const before = this.#applied;
     this.advance(entry, configuration);
     this.endCommand();
+    this.#isApplying = true;
     try {
       return apply();
     } catch (error) {
@@ -197,6 +204,8 @@ export class StateStore {
       this.#overlay.revert();
       this.#isTorn = true;
       throw error;
+    } finally {
+      this.#isApplying = false;
     }
   }
 
@@ -281,6 +290,11 @@ export class StateStore {
   absent(table: number, key: Uint8Array): FoundRow {
     const rowKey = stateKey(this.#prefix, table, key);
     return { id: stateRowId(rowKey), key: rowKey, record: null };
+  }
+
+  /** Like `find`, without a search. The caller must be sure that the row has this content. */
+  known<T>(table: number, key: Uint8Array, write: Field<T>["write"], value: T): FoundRow {
+    return encodeRow(this.absent(table, key), write, value, null);
   }
 
   /**

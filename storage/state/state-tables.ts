@@ -26,7 +26,7 @@ export const stateTable = {
   idempotencyQueue: 6,
   /** One row: first and next position of the queue. */
   idempotencyBounds: 7,
-  /** User key -> its remaining time to live. */
+  /** User key -> its remaining time to live. Only for records without a due time. */
   deadlines: keyDeadlinesTable,
   /** One row: the shard's feature level. Absent at level 1. */
   featureLevel: 9,
@@ -64,7 +64,7 @@ export const stateTable = {
   recovery: 28,
   /** One row: the revision at which a recovery has ended all locks. Absent without a recovery. */
   locksEnded: 29,
-  /** One row: the time of the expiry clock. Absent while that time is 0. */
+  /** Three rows: the time of the expiry clock, the horizon, and the size of `dueIndex`. */
   expiryClock: 32,
   /** Id of an attempt -> the part of it that this shard has prepared. */
   preparedParts: 33,
@@ -106,6 +106,8 @@ export const stateTable = {
   feedHead: 61,
   /** User key -> the rest of its delay, in the form of `deadlines`. */
   delays: 62,
+  /** Clock, due time and user key -> the revision of that deadline or delay. */
+  dueIndex: 63,
 } as const;
 
 /** Key of the only row in a table with a single row. */

@@ -94,9 +94,11 @@ export class StoredRows {
     }
   }
 
-  /** Returns the cache for a row. A large value or the feed would push all other rows out of it. */
+  /** Returns the cache for a row. Some tables are large and seldom read, and would fill it. */
   #cacheOf(key: Uint8Array): RowCache | null {
     const table = key[statePrefixBytes];
-    return table === chunksTable || table === stateTable.feed ? null : this.#cache;
+    const isUncached =
+      table === chunksTable || table === stateTable.feed || table === stateTable.dueIndex;
+    return isUncached ? null : this.#cache;
   }
 }

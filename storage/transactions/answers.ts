@@ -70,7 +70,7 @@ export function resultOf(
     return answers && result !== undefined ? [withRevision(result, revision)] : [];
   });
   const [only] = results;
-  return layout.isSingle && only !== undefined && only.type !== "get"
+  return layout.isSingle && only !== undefined && only.type !== "get" && only.type !== "not_found"
     ? { ...only, revision }
     : { type: "transaction", succeeded, revision, results };
 }
@@ -99,8 +99,8 @@ export function withRevision(
   result: TransactionOperationResult,
   revision: Revision,
 ): TransactionOperationResult {
-  const filled = (record: KeyRecord | null): KeyRecord | null =>
-    record === null || record.modRevision > 0
+  const filled = (record: KeyRecord): KeyRecord =>
+    record.modRevision > 0
       ? record
       : {
           ...record,
@@ -108,11 +108,15 @@ export function withRevision(
           createRevision: record.createRevision > 0 ? record.createRevision : revision,
         };
   if (result.type === "get") {
-    return { ...result, record: filled(result.record) };
+    return { ...result, record: result.record && filled(result.record) };
   }
-  return result.type === "update" || result.previous === null
-    ? result
-    : { ...result, previous: filled(result.previous) };
+  if (result.type === "touch") {
+    const touched = result.revision > 0 ? result : { ...result, revision };
+    return result.record === undefined ? touched : { ...touched, record: filled(result.record) };
+  }
+  return "previous" in result && result.previous !== null
+    ? { ...result, previous: filled(result.previous) }
+    : result;
 }
 
 /** Returns a function that counts 0, 1, 2 for each part. */

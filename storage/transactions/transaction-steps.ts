@@ -1,6 +1,6 @@
 import type { FeatureLevel } from "../../cluster/feature-level.ts";
 import { Revision, type ShardId } from "../../cluster/types.ts";
-import { usesOf } from "../commands/command-table.ts";
+import { targetsOfCommand, usesOf } from "../commands/command-table.ts";
 import type {
   Command,
   Result,
@@ -42,6 +42,8 @@ export interface TransactionStepsOptions extends TableOptions {
   readonly transactionAnswerBytesMax: number;
   /** Applies an expiration that has waited for a key lock. */
   readonly expire: (overdue: PostponedExpiration) => void;
+  /** Removes the key with this name if it is overdue, or lets that wait for its key lock. */
+  readonly endOverdue: (name: Uint8Array) => void;
   /** Called when a part has given up its locks. Must not throw. */
   readonly onUnlocked: (locks: readonly KeyLock[]) => void;
 }
@@ -55,7 +57,7 @@ export class TransactionSteps {
   }
 
   prepare(command: PrepareCommand): ResultOf<"txn_prepare"> {
-    const { ledger, view, transactions, nextRevision } = this.#options;
+    const { ledger, view, transactions, nextRevision, endOverdue } = this.#options;
     const { attempt, part, patienceMs } = command;
     const prepared = ledger.parts.get(attempt.id);
     let revision = prepared?.revision;
@@ -63,8 +65,11 @@ export class TransactionSteps {
       if (!ledger.hasRoomForPart) {
         return { type: "too_many_transactions" };
       }
+      const uses = usesOf(command, view);
+      // A locked key is not hidden, so one that is hidden now would come back.
+      uses.forEach(({ name }) => endOverdue(name));
       revision = nextRevision();
-      const locks = locksFor(usesOf(command, view));
+      const locks = locksFor(uses);
       ledger.addPart({ attempt, patienceMs, revision, locks, bytes: bytesOfPart(part) });
     }
     const { verdict } = transactions.judge(part, revision, prepared?.level);
@@ -79,6 +84,7 @@ export class TransactionSteps {
     if (!ledger.hasRoomForDecision) {
       return { type: "too_many_transactions" };
     }
+    targetsOfCommand(part).forEach(this.#options.endOverdue);
     const own = transactions.judge(part, store.revision);
     const verdicts = [own.verdict, ...others.map(({ verdict }) => verdict)];
     const succeeded = branchOf(layout, verdicts, transactionAnswerBytesMax);

@@ -88,7 +88,7 @@ describe("With a server,", () => {
     await using client = new Flotilla({ endpoints: url });
     await using lock = await client.lock("{a}lock", { ttl: "300ms" });
     await client.put("{a}key", "1", { fence: lock });
-    server.service.advance(60_000);
+    await server.service.advance(60_000);
     // On a slow machine, the short time to live may have passed already.
     if (!lock.signal.aborted) {
       await once(lock.signal, "abort");
@@ -135,7 +135,7 @@ describe("With a server,", () => {
     await client.work("{q}jobs/", { ttl: "10s", signal: stop.signal }, async (job) => {
       started.push(job.entry.text());
       if (started.length === 1) {
-        server.service.advance(60_000);
+        await server.service.advance(60_000);
       } else {
         stop.abort();
       }

@@ -124,7 +124,7 @@ describe("No process of a command outlives its lock", { skip, concurrency: 2 }, 
     const { server, start, children } = await setUp(context);
     const { ended } = start("lock L --ttl 4s", `trap 'exit 0' TERM; ${stubborn}`);
     const pids = await children();
-    server.service.advance(60_000);
+    await server.service.advance(60_000);
     assert.deepEqual(await ended, [4, null]);
     assert.deepEqual(running(pids), []);
   });
@@ -172,7 +172,7 @@ describe("The command", { skip, concurrency: 2 }, () => {
     const script = `echo run >> log; [ -f pids ] && exit 0; trap 'exit 0' TERM; ${stubborn}`;
     const command = start("work {q}/ --ttl 4s --count 1", script);
     const pids = await children();
-    server.service.advance(60_000);
+    await server.service.advance(60_000);
     assert.deepEqual(await command.ended, [0, null]);
     assert.deepEqual(running(pids), []);
     assert.equal(read("log"), "run\nrun\n");
@@ -186,7 +186,7 @@ describe("The command", { skip, concurrency: 2 }, () => {
     const script = "echo run >> log; until [ -f end ]; do sleep 0.05; done";
     const command = start("work {q}/ --ttl 1h --count 1", script);
     await until("the job runs", () => read("log") !== "");
-    server.service.advance(2 * 3_600_000);
+    await server.service.advance(2 * 3_600_000);
     touch("end");
     assert.deepEqual(await command.ended, [0, null]);
     assert.equal(read("log"), "run\nrun\n");
@@ -233,7 +233,7 @@ describe("The command", { skip, concurrency: 2 }, () => {
     const script = "echo run > log; until [ -f end ]; do sleep 0.05; done";
     const { ended } = start("lock L --ttl 1h", script);
     await until("the command runs", () => read("log") !== "");
-    server.service.advance(2 * 3_600_000);
+    await server.service.advance(2 * 3_600_000);
     touch("end");
     assert.deepEqual(await ended, [4, null]);
   });

@@ -75,7 +75,7 @@ test("a delay", async (context) => {
       for (const start of starts) {
         await client.deletePrefix("{q}/");
         const key = await client.enqueue("{q}/", { text: "old" }, start);
-        service.advance(3_600_000);
+        await service.advance(3_600_000);
         await way(client, (await client.get(key)) ?? assert.fail(), url);
         assert.match((await client.get(key))?.text() ?? "", /new/);
         const [job] = await Array.fromAsync(client.jobs("{q}/"));

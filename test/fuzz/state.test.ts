@@ -65,7 +65,7 @@ test(`Every command that can be read can be applied and written (SEED=${seed})`,
     }
     if (random.chance(0.05)) {
       harness.nowMs += random.between(0, 10_000);
-      harness.runDue();
+      await harness.runDue();
       await harness.persist();
     }
   }

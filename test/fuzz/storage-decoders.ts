@@ -61,6 +61,7 @@ import {
 } from "../../server/control/reconfiguration/replicas/node-report.ts";
 import { change, found, node, nodesArbitrary } from "../support/maps.ts";
 import { anyEnvelope, anyOutcome, anyQuery, anyQueryResult } from "./arc-arbitraries.ts";
+import { anyPayload } from "../support/arbitraries.ts";
 import {
   anyBytes,
   anyConfiguration,
@@ -292,8 +293,8 @@ const messages = [
   }),
   decoder({
     name: "the payload of an entry",
-    any: fc.record({ floor: anyRevision, commands: fc.array(anyBytes, { maxLength: 5 }) }),
-    encode: ({ floor, commands }) => encodeEntryPayload(floor, commands),
+    any: anyPayload,
+    encode: ({ floor, commands, stamp, time }) => encodeEntryPayload(floor, commands, stamp, time),
     decode: decodeEntryPayload,
     isTyped: isCodecError,
   }),

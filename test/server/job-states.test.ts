@@ -37,7 +37,7 @@ describe("Retries, delays and dead letters over HTTP", () => {
     const { items } = await send("GET /v1/kv?prefix={q}/");
     assert.deepEqual((items as Answer[])[0]?.["job_state"], state);
     assert.equal((await take())["code"], "queue_empty");
-    server.service.advance(1000);
+    await server.service.advance(1000);
     assert.equal((await take())["attempt"], 2);
   });
 
@@ -49,7 +49,7 @@ describe("Retries, delays and dead letters over HTTP", () => {
     assert.deepEqual(await fail(first, `x${"é".repeat(600)}`), delayed);
     assert.equal((await fail(first))["code"], "lock_lost");
     assert.equal((await take())["code"], "queue_empty");
-    server.service.advance(1000);
+    await server.service.advance(1000);
     const second = await take();
     assert.deepEqual([second["attempt"], second["last_error"]], [2, `x${"é".repeat(499)}`]);
     const failed = {
@@ -101,7 +101,7 @@ describe("Retries, delays and dead letters over HTTP", () => {
     const { revision } = await send("PUT /v1/kv/{q}/1", "job");
     await send("PUT /v1/kv/{q}/2", "next");
     await take("attempts=1&failed={q}failed/&ttl=1s");
-    server.service.advance(1000);
+    await server.service.advance(1000);
     assert.equal((await take(""))["key"], "{q}/2");
     const { items } = await send("GET /v1/queues/{q}failed/?jobs=true");
     assert.deepEqual(items, [
@@ -133,7 +133,7 @@ describe("Retries, delays and dead letters over HTTP", () => {
       assert.equal((await report(first, body))["code"], "bad_request", JSON.stringify(body));
     }
     assert.equal((await report(first, { delay: "5m" }))["delay_ms"], 300_000);
-    server.service.advance(300_000);
+    await server.service.advance(300_000);
     const many = "attempts=9&backoff=1h&failed={q}failed/";
     assert.equal(
       (await report(await take(many), { at: "2001-01-01T01:00:00+01:00" }))["state"],
@@ -195,15 +195,15 @@ describe("Retries, delays and dead letters over HTTP", () => {
       await send(`PUT /v1/kv/${name}`, "job");
       await next();
     }
-    server.service.advance(3_600_000);
-    server.service.advance(3_600_000);
+    await server.service.advance(3_600_000);
+    await server.service.advance(3_600_000);
     for (const round of names) {
       const answers = await Promise.all([next(), next({ "idempotency-key": round }), next()]);
-      server.service.advance(60_000);
+      await server.service.advance(60_000);
       const [job, ...others] = [...answers, await next()].filter(({ status }) => status === 200);
       assert.deepEqual(others, []);
       if (job?.["key"] === "mail/3") {
-        server.service.advance(3_600_000);
+        await server.service.advance(3_600_000);
       } else {
         await send(`DELETE /v1/queues/${String(job?.["key"])}?token=${String(job?.["token"])}`);
       }
@@ -228,10 +228,10 @@ describe("Retries, delays and dead letters over HTTP", () => {
         await send(`PUT /v1/kv/%7B${attempts}%7D/${name}`, "job");
         await from("127.0.0.1");
       }
-      server.service.advance(60_000);
-      server.service.advance(1000);
+      await server.service.advance(60_000);
+      await server.service.advance(1000);
       assert.deepEqual([await from("127.0.0.1"), await from("127.0.0.1")], [200, 404]);
-      server.service.advance(5000);
+      await server.service.advance(5000);
       assert.deepEqual([await from("127.0.0.1"), await from("127.0.0.2")], [404, expected]);
     }
   });

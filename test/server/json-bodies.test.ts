@@ -47,7 +47,7 @@ describe("text in JSON bodies", () => {
     const inBatch = (operation: object) => detailOf("/v1/batch", { operations: [operation] });
     assert.equal(
       await inBatch({ op: "pt", key: "a" }),
-      '"op" of operations 0 must be get, put, delete, increment or append',
+      '"op" of operations 0 must be get, put, delete, increment, append or touch',
     );
     assert.equal(await inBatch({ op: "put", key: "a" }), 'operations 0 needs "value"');
     assert.equal(

@@ -220,7 +220,7 @@ describe("keys over HTTP", () => {
       (await server.request({ url: "/v1/kv/ttl" })).headers["flotilla-expires-in-ms"];
     await put("ttl?ttl=30s", "x");
     assert.equal(await expiresIn(), "30000");
-    server.service.advance(10_000);
+    await server.service.advance(10_000);
     assert.equal(await expiresIn(), "20000");
     await put("ttl?ttl=keep", "y");
     assert.equal(await expiresIn(), "20000");
@@ -231,7 +231,7 @@ describe("keys over HTTP", () => {
     await put("ttl", "z");
     assert.equal(await expiresIn(), undefined);
     await put("ttl?ttl=5s", "z");
-    server.service.advance(6000);
+    await server.service.advance(6000);
     assert.equal((await server.request({ url: "/v1/kv/ttl" })).statusCode, 404);
     const late = await server.request({ method: "POST", url });
     assert.equal(late.statusCode, 404);
@@ -243,9 +243,9 @@ describe("keys over HTTP", () => {
         await server.request({ method: "POST", url: "/v1/kv/limit?op=increment&ttl=new:60s" })
       ).json<{ value: string }>().value;
     assert.equal(await count(), "1");
-    server.service.advance(40_000);
+    await server.service.advance(40_000);
     assert.equal(await count(), "2");
-    server.service.advance(21_000);
+    await server.service.advance(21_000);
     assert.equal(await count(), "1");
     const operation = { op: "increment", key: "limit", ttl: "new:60s" };
     const batch = await server.request({
@@ -254,7 +254,7 @@ describe("keys over HTTP", () => {
       payload: JSON.stringify({ operations: [operation] }),
     });
     assert.equal(batch.json<{ results: { value: string }[] }>().results[0]?.value, "2");
-    server.service.advance(61_000);
+    await server.service.advance(61_000);
     assert.equal((await server.request({ url: "/v1/kv/limit" })).statusCode, 404);
   });
 
@@ -298,7 +298,7 @@ describe("keys over HTTP", () => {
     const token = await acquire("a");
     const fence = { "flotilla-fence": `{f}lock=${token}` };
     assert.equal((await put("%7Bf%7Ddata", "1", fence)).statusCode, 201);
-    server.service.advance(11_000);
+    await server.service.advance(11_000);
     const next = await acquire("b");
     assert.ok(BigInt(next) > BigInt(token));
     const late = await put("%7Bf%7Ddata", "2", fence);

@@ -165,10 +165,10 @@ describe("a request that waits for a lock", () => {
     server.service.intercept = gate.intercept;
     const answer = acquire("w", "?wait=300ms&stay=true", "100ms");
     await isQueued("w");
-    server.service.advance(350);
+    await server.service.advance(350);
     assert.equal((await answer).json<{ position: number }>().position, 1);
     assert.deepEqual([gate.isReached, await owners()], [false, ["holder", "w"]]);
-    server.service.advance(400);
+    await server.service.advance(400);
     assert.deepEqual(await owners(), ["holder"]);
   });
 
@@ -193,10 +193,10 @@ describe("a request that waits for a lock", () => {
       server.service.intercept = gate.intercept;
       const answer = acquire("w", "?wait=60s", "20s");
       await isQueued("w");
-      server.service.advance(60_000);
+      await server.service.advance(60_000);
       const waiting = await owners();
       await release("holder");
-      server.service.advance(5000);
+      await server.service.advance(5000);
       const later = await owners();
       gate.open();
       assert.deepEqual([waiting, later], [["holder", "w"], [null]]);

@@ -117,12 +117,12 @@ describe("locks over HTTP", () => {
 
   test("keeping a lock alive needs its token", async () => {
     const { token } = (await acquire("kept", "a")).json<{ token: string }>();
-    server.service.advance(6000);
+    await server.service.advance(6000);
     const kept = await send("PUT", "/v1/locks/kept", { owner: "a", token, ttl: "10s" });
     assert.equal(kept.statusCode, 200);
-    server.service.advance(6000);
+    await server.service.advance(6000);
     assert.equal((await look("kept")).holder?.owner, "a");
-    server.service.advance(5000);
+    await server.service.advance(5000);
     const late = await send("PUT", "/v1/locks/kept", { owner: "a", token, ttl: "10s" });
     assert.equal(late.statusCode, 412);
     assert.equal(late.json<{ code: string }>().code, "lock_lost");

@@ -341,12 +341,16 @@ export class MemoryService implements ClusterService {
   }
 
   /** Advances the time, and deletes the keys and locks that have expired. */
-  advance(ms: number): void {
+  async advance(ms: number): Promise<void> {
     this.nowMs += ms;
     for (const [id, { machine }] of this.#shards) {
-      const due = machine.dueCommands(1000);
-      if (due.length > 0) {
-        this.#apply(id, due);
+      // The first round finds the keys in the index.
+      for (let round = 0; round < 2; round++) {
+        const due = machine.dueCommands(1000);
+        if (due.length > 0) {
+          this.#apply(id, due);
+        }
+        await machine.deadlinesRead();
       }
     }
   }
@@ -364,8 +368,7 @@ export class MemoryService implements ClusterService {
       limits: { ...stateLimits, ...this.#limits },
       deadlines: {
         clock: () => this.nowMs,
-        checkpointIntervalMs: 1e9,
-        checkpointRecordsMax: 1,
+        idleMs: 1e9,
         reofferMs: 1,
         graceMs: 0,
       },
@@ -388,7 +391,12 @@ export class MemoryService implements ClusterService {
       index: LogIndex(shard.index),
       term,
       type: "command",
-      payload: encodeEntryPayload(this.#lastRevision, commands),
+      payload: encodeEntryPayload(
+        this.#lastRevision,
+        commands,
+        undefined,
+        shard.machine.timeOfEntry(),
+      ),
     };
     const results = shard.machine.apply(entry, configuration);
     this.#lastRevision = Revision(Math.max(this.#lastRevision, shard.machine.revision));

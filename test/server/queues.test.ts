@@ -90,7 +90,7 @@ describe("Queues over HTTP", () => {
     await put("{q}/1");
     await take(`ttl=5s&${policy}`);
     await put("{q}/2");
-    server.service.advance(6000);
+    await server.service.advance(6000);
     const { items } = (await take(`count=5&${policy}`)).json();
     assert.partialDeepStrictEqual(items, [{ key: "{q}/2", attempt: 1 }]);
     assert.equal(items.length, 1);
@@ -100,7 +100,7 @@ describe("Queues over HTTP", () => {
   test("a key returns to the queue when its claim expires, and its former owner cannot delete it", async () => {
     await put("{q}/1");
     const late = (await take("ttl=5s")).json<Job>();
-    server.service.advance(6000);
+    await server.service.advance(6000);
     const next = (await take("ttl=5s")).json<Job>();
     assert.deepEqual([next.key, next.record.version], ["{q}/1", "2"]);
     assert.equal((await finish(late)).statusCode, 412);
@@ -111,7 +111,7 @@ describe("Queues over HTTP", () => {
     await put("{q}/1");
     const { key, token, owner } = (await take("ttl=5s")).json<Job>();
     const lock = `/v1/locks/${encodeURIComponent(key)}`;
-    server.service.advance(4000);
+    await server.service.advance(4000);
     const renewed = await server.request({
       method: "PUT",
       url: lock,
@@ -119,7 +119,7 @@ describe("Queues over HTTP", () => {
       payload: JSON.stringify({ owner, token, ttl: "5s" }),
     });
     assert.equal(renewed.statusCode, 200);
-    server.service.advance(4000);
+    await server.service.advance(4000);
     assert.equal((await take()).statusCode, 404);
     await server.request({ method: "DELETE", url: `${lock}?owner=${owner}&token=${token}` });
     assert.equal((await take()).json<Job>().key, key);
@@ -128,7 +128,7 @@ describe("Queues over HTTP", () => {
   test("a claim lasts a minute by default, and only its token finishes it", async () => {
     await put("{q}/1");
     const job = (await take("owner=w1")).json<Job>();
-    server.service.advance(59_000);
+    await server.service.advance(59_000);
     const url = "/v1/queues/%7Bq%7D/1?owner=w1";
     const refusal = await server.request({ method: "DELETE", url });
     assert.equal(refusal.statusCode, 400);
@@ -189,7 +189,7 @@ describe("Queues over HTTP", () => {
     );
     const last = take("wait=60s");
     await waiting(1);
-    server.service.advance(60_000);
+    await server.service.advance(60_000);
     assert.equal((await last).statusCode, 200);
     await waiting(0);
   });

@@ -83,10 +83,10 @@ describe("A repeated request", () => {
     await send("DELETE /v1/locks/l?owner=b");
     const token = await waiting;
     for (let round = 0; round < 2; round++) {
-      server.service.advance(6000);
+      await server.service.advance(6000);
       assert.equal((await acquire()).json().token, token);
     }
-    server.service.advance(10_000);
+    await server.service.advance(10_000);
     assert.equal((await acquire()).json().code, "lock_lost");
     assert.equal((await send("GET /v1/locks/l")).json().holder, null);
   });

@@ -40,12 +40,12 @@ describe("TTL groups over HTTP", () => {
       });
       assert.equal(answer.statusCode, 200);
     }
-    server.service.advance(4000);
+    await server.service.advance(4000);
     assert.equal((await keep()).statusCode, 200);
-    server.service.advance(4000);
+    await server.service.advance(4000);
     const read = await get("{s}a");
     assert.deepEqual([read.payload, read.headers["flotilla-expires-in-ms"]], ["x", "1000"]);
-    server.service.advance(2000);
+    await server.service.advance(2000);
     assert.equal((await get("{s}a")).statusCode, 404);
     assert.equal((await get("{s}b")).statusCode, 404);
   });

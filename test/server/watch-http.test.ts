@@ -118,7 +118,7 @@ describe("watching over HTTP", () => {
     await put("w/a", Buffer.from([0xff]));
     const deleted = await server.request({ method: "DELETE", url: "/v1/kv/w/a" });
     await put("w/t?ttl=5s", "x");
-    server.service.advance(6000);
+    await server.service.advance(6000);
     const first = await reader.next();
     assert.equal(first.name, "put");
     assert.deepEqual(first.data, {

@@ -384,8 +384,7 @@ async function openMachine(
     limits: stateLimits,
     deadlines: {
       clock: () => 0,
-      checkpointIntervalMs: 1e9,
-      checkpointRecordsMax: 1,
+      idleMs: 1e9,
       reofferMs: 1e9,
       graceMs: 0,
     },

@@ -131,13 +131,13 @@ for (const ttlMs of [30_000, 100_000]) {
     const shards = await MovingShards.create();
     const { donor, taker } = shards;
     donor.run(make.put(key, "v", { ttlMs }));
-    donor.lead(15_000);
-    taker.lead(15_000);
-    shards.once("arcs_release", () => [donor, taker].forEach((shard) => shard.lead(22_000)));
+    await donor.lead(15_000);
+    await taker.lead(15_000);
+    shards.once("arcs_release", () => Promise.all([donor, taker].map((it) => it.lead(22_000))));
     await shards.run();
-    taker.lead(ttlMs - 100);
+    await taker.lead(ttlMs - 100);
     assert.notEqual(taker.machine.get(bytes(key)), null);
-    taker.lead(ttlMs + 200);
+    await taker.lead(ttlMs + 200);
     assert.equal(taker.machine.get(bytes(key)), null);
   });
 }
@@ -147,11 +147,13 @@ test("nothing expires between release and activation, nor right after it", async
   const { donor, taker } = shards;
   donor.run(make.put(key, "v", { ttlMs: 1000 }));
   shards.before = (command) =>
-    command.type === "arcs_store" && command.released && [donor, taker].map((it) => it.lead(5000));
+    command.type === "arcs_store" &&
+    command.released &&
+    Promise.all([donor, taker].map((it) => it.lead(5000)));
   await shards.run();
-  taker.lead(5400);
+  await taker.lead(5400);
   assert.notEqual(taker.machine.get(bytes(key)), null);
-  taker.lead(6600);
+  await taker.lead(6600);
   assert.deepEqual([donor.expiredCount, taker.expiredCount], [0, 1]);
 });
 
@@ -250,7 +252,7 @@ test("a key that is only read holds up a release, and a lost mover leaves no ref
   const step = { type: "txn_prepare", part, waits: true, patienceMs: 1000 };
   const prepare = (id: string) => donor.run({ ...step, attempt: { id, stamp: 0, home: 9 } }).type;
   assert.deepEqual([prepare("a"), release(), prepare("b")], ["prepared", "exporting", "moved"]);
-  donor.lead(1200);
+  await donor.lead(1200);
   assert.equal(prepare("b"), "prepared");
 });
 
@@ -342,7 +344,7 @@ test("writers that are faster than the copy are slowed, and freed if the mover h
   await assert.rejects(shards.run(move, { signal: abort.signal }), { name: "AbortError" });
   donor.run({ type: "arcs_pace", id: move.id, bytes: 0 });
   assert.equal(donor.run(make.put(key, "v")).type, "moved");
-  donor.lead(1200);
+  await donor.lead(1200);
   assert.equal(donor.run(make.put(key, "v")).type, "put");
   assert.deepEqual(await shards.run(move), done);
   assert.equal((await listed(shards.taker)).length, written + 1);

@@ -59,12 +59,12 @@ test("a row stays for the full time after its last write, and then frees all spa
   const { answersKeptMs } = stateLimits;
   const names = Array.from({ length: 300 }, (_, at) => `key${at}`);
   send(shard, "b", names.slice(0, 2));
-  shard.lead(answersKeptMs / 2);
+  await shard.lead(answersKeptMs / 2);
   send(shard, "b", names);
   assert.equal((await answerRows(shard)).length, 1 + 300 - 256);
-  shard.lead(1.5 * answersKeptMs);
+  await shard.lead(1.5 * answersKeptMs);
   assert.ok(send(shard, "b", names).every(Boolean));
-  shard.lead(1.5 * answersKeptMs + 3 * timePassedMsMax);
+  await shard.lead(1.5 * answersKeptMs + 3 * timePassedMsMax);
   assert.deepEqual([await answerRows(shard), shard.machine.keptAnswerBytes], [[], 0]);
 });
 

@@ -2,7 +2,6 @@ import assert from "node:assert/strict";
 import { describe, it } from "node:test";
 import * as fc from "fast-check";
 import { firstFeatureLevel } from "../../cluster/feature-level.ts";
-import { Revision } from "../../cluster/types.ts";
 import { encodeWithSingleCopy } from "../../storage/codec/single-copy.ts";
 import {
   CodecError,
@@ -24,6 +23,7 @@ import {
   encodeQueryResult,
 } from "../../storage/commands/query-codec.ts";
 import { anyEnvelope, anyOutcome, anyQuery, anyQueryResult } from "../fuzz/arc-arbitraries.ts";
+import { anyPayload } from "../support/arbitraries.ts";
 import { comparable } from "../support/comparable.ts";
 import { fuzzParameters } from "../support/seed.ts";
 
@@ -38,11 +38,6 @@ function codec<T>(value: Codec<T>): Codec<unknown> {
   // Each codec only receives values of its own type.
   return value as Codec<unknown>;
 }
-
-const anyPayload = fc.record({
-  floor: fc.maxSafeNat().map(Revision),
-  commands: fc.array(fc.uint8Array({ maxLength: 200 }), { maxLength: 10 }),
-});
 
 const codecs = [
   codec({
@@ -62,7 +57,8 @@ const codecs = [
   codec({
     name: "an entry's payload",
     any: anyPayload,
-    encode: (payload) => encodeEntryPayload(payload.floor, payload.commands),
+    encode: (payload) =>
+      encodeEntryPayload(payload.floor, payload.commands, payload.stamp, payload.time),
     decode: decodeEntryPayload,
   }),
 ];

@@ -91,7 +91,7 @@ describe("A shard", () => {
 
   it("follows the cluster's level although no client writes to it", async () => {
     const harness = await ShardHarness.create();
-    assert.deepEqual(harness.runDue(), []);
+    assert.deepEqual(await harness.runDue(), []);
     harness.clusterLevel = newestFeatureLevel;
     const [due, ...more] = harness.machine.dueCommands(10);
     assert.ok(due !== undefined && more.length === 0);

@@ -42,21 +42,21 @@ describe("A delay", () => {
     const atMs = wallMs + 10_000;
     harness.run(make.put("q/1", "job", { job: { ...newJob, delayMs: 10_000, atMs } }));
     wallMs -= 5000;
-    assert.deepEqual(harness.lead(60_000), []);
+    await harness.lead(60_000);
     assert.equal(jobOf(harness)?.delayMs, 15_000);
     wallMs = atMs - 1;
     await restart(harness);
-    harness.lead(61_000);
+    await harness.lead(61_000);
     assert.deepEqual(await free(harness), []);
     wallMs = atMs;
-    harness.runDue();
+    await harness.runDue();
     assert.deepEqual([await free(harness), jobOf(harness)], [["q/1"], undefined]);
   });
 
   it("neither ends nor begins again with a put that keeps it, or with a touch", async () => {
     const harness = await ShardHarness.create();
     harness.run(make.put("q/1", "job", { job: { ...newJob, delayMs: 2000 } }));
-    harness.lead(1000);
+    await harness.lead(1000);
     const put = make.put("q/1", "new", { keepsDelay: true });
     harness.run(put, transaction(put), {
       type: "touch",
@@ -65,18 +65,18 @@ describe("A delay", () => {
       condition: null,
       fence: null,
     });
-    harness.lead(1900);
+    await harness.lead(1900);
     assert.deepEqual(await free(harness), []);
-    harness.lead(2000);
+    await harness.lead(2000);
     assert.deepEqual(await free(harness), ["q/1"]);
   });
 
   it("ends although its node restarts again and again", async () => {
-    const harness = await ShardHarness.create({ deadlines: { checkpointIntervalMs: 1000 } });
+    const harness = await ShardHarness.create({ deadlines: { idleMs: 1000 } });
     harness.run(make.put("q/1", "job", { job: { ...newJob, delayMs: 10_000 } }));
     while ((await free(harness)).length === 0) {
       assert.ok(harness.nowMs < 20_000, "the delay does not advance");
-      harness.lead(harness.nowMs + 1500);
+      await harness.lead(harness.nowMs + 1500);
       await restart(harness);
     }
     assert.ok(harness.nowMs >= 10_000);
@@ -101,7 +101,7 @@ describe("A job that its holder puts again", () => {
       ),
     "and finishes after the delay and a restart": async (harness, fence) => {
       harness.run(later(fence, 500));
-      harness.lead(900);
+      await harness.lead(900);
       await restart(harness);
       harness.run(transaction(finish(fence)));
     },
@@ -111,7 +111,7 @@ describe("A job that its holder puts again", () => {
       const harness = await ShardHarness.create();
       harness.run(make.put("q/1", "job", { job: { ...newJob, attempts: 2, error: "no" } }));
       await run(harness, take(harness));
-      harness.lead(1000);
+      await harness.lead(1000);
       assert.deepEqual([await free(harness), jobOf(harness)], [["q/1"], undefined]);
     });
   }
@@ -123,10 +123,10 @@ describe("A job whose claim has expired", () => {
     for (const name of ["q/1", "q/2"]) {
       harness.run(make.put(name, "job"));
       take(harness, { key: bytes(name) });
-      harness.lead(harness.nowMs + 100);
+      await harness.lead(harness.nowMs + 100);
     }
     harness.run(make.put("q/3", "job"));
-    harness.lead(6000);
+    await harness.lead(6000);
     assert.deepEqual(await free(harness), ["q/1", "q/3"]);
     const reserved = await harness.machine.freeKeys(bytes("q/"), 1, () => false);
     assert.equal(reserved.length, 1, "a suspect is offered again if no other key is free");
@@ -137,7 +137,7 @@ describe("A job whose claim has expired", () => {
     });
     take(harness, { lane: "a" });
     assert.deepEqual(await free(harness), ["q/3"]);
-    harness.lead(12_000);
+    await harness.lead(12_000);
     assert.deepEqual(await free(harness), ["q/2", "q/3"]);
   });
 
@@ -146,17 +146,17 @@ describe("A job whose claim has expired", () => {
     const policy = limited(3);
     harness.run(make.put("q/1", "job"));
     take(harness, { policy });
-    harness.lead(6000);
+    await harness.lead(6000);
     const { token } = take(harness, { policy, lane: "a" });
     harness.run({ type: "fail", key, token, error: "no" });
     take(harness, { policy });
-    harness.lead(12_000);
+    await harness.lead(12_000);
     assert.deepEqual(jobOf(harness), { ...newJob, attempts: 2, error: "no" });
     const asked = harness.run({ type: "take", key, owner: "w", ttlMs: 1, policy });
     assert.deepEqual(asked, { type: "take_apart", isLast: true });
     take(harness, { policy, lane: "*" });
     await restart(harness);
-    harness.lead(18_000);
+    await harness.lead(18_000);
     assert.deepEqual([jobOf(harness)?.attempts, jobOf(harness)?.deadLetter], [3, bytes("f/1")]);
   });
 
@@ -164,7 +164,7 @@ describe("A job whose claim has expired", () => {
     const harness = await ShardHarness.create();
     harness.run(make.put("q/1", "job", { ttlMs: 60_000 }));
     take(harness, { policy: { ...limited(3), backoffMs: 60_000 } });
-    harness.lead(6000);
+    await harness.lead(6000);
     assert.deepEqual(jobOf(harness)?.deadLetter, bytes("f/1"));
   });
 });

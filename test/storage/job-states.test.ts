@@ -39,11 +39,11 @@ describe("A delayed job", () => {
   it("is passed and refused until its time, and then reported to watches", async () => {
     const harness = await started(delayed("q/1", 2000));
     harness.run(make.put("q/2", "job"), make.append("q/1", "!"));
-    harness.lead(1900);
+    await harness.lead(1900);
     assert.deepEqual(await free(harness), ["q/2"]);
     assert.equal(harness.run({ type: "take", key, owner: "w", ttlMs: 1 }).type, "take_missed");
     const changes = harness.changes.length;
-    harness.lead(2000);
+    await harness.lead(2000);
     assert.deepEqual(await free(harness), ["q/1", "q/2"]);
     assert.equal(harness.changes.length, changes + 1);
     assert.equal(jobOf(harness), undefined);
@@ -65,7 +65,7 @@ describe("A delayed job", () => {
     const harness = await started();
     const { fence } = take(harness);
     harness.run(delayed("q/1", 1000));
-    harness.lead(1000);
+    await harness.lead(1000);
     harness.run(make.delete("q/1", { fence }));
     assert.equal(valueOf(harness), "job");
   });
@@ -79,9 +79,9 @@ describe("A delayed job", () => {
       standbyId: "b",
       isClosed: true,
     });
-    assert.deepEqual([harness.lead(2000), fail().type], [[], "writes_closed"]);
+    assert.deepEqual([await harness.lead(2000), fail().type], [[], "writes_closed"]);
     harness.run({ type: "write_gate", number: 1, standbyId: "b", isClosed: false });
-    harness.lead(2100);
+    await harness.lead(2100);
     assert.deepEqual([await free(harness), fail().type], [["q/2"], "failed"]);
   });
 
@@ -91,25 +91,25 @@ describe("A delayed job", () => {
     const gate = { type: "write_gate", number: 1, standbyId: "b" } as const;
     harness.run({ ...gate, isClosed: true });
     harness.run({ ...gate, isClosed: false });
-    await harness.machine.deadlinesRestored();
-    harness.lead(6000);
+    await harness.machine.deadlinesRead();
+    await harness.lead(6000);
     assert.equal(jobOf(harness)?.attempts, 1);
   });
 
   for (const delayMs of [20_000, 600_000]) {
     it(`of ${delayMs} ms is never early, and little late, after a restart and a snapshot`, async () => {
       const leader = await started(delayed("q/1", delayMs));
-      leader.lead(0.4 * delayMs);
+      await leader.lead(0.4 * delayMs);
       await leader.persist();
       await leader.restart();
-      leader.lead(0.8 * delayMs);
+      await leader.lead(0.8 * delayMs);
       await leader.persist();
       const next = await ShardHarness.create();
       next.nowMs = leader.nowMs;
       await leader.sendSnapshot(next);
-      next.lead(delayMs - 1);
+      await next.lead(delayMs - 1);
       assert.deepEqual(await free(next), []);
-      next.lead(1.5 * delayMs);
+      await next.lead(1.5 * delayMs);
       assert.deepEqual(await free(next), ["q/1"]);
     });
   }
@@ -125,11 +125,11 @@ describe("A failed job", () => {
       take(harness).fail();
       assert.deepEqual(jobOf(harness), { attempts, error: "no", delayMs, deadLetter: null });
       assert.equal(harness.machine.lockHolder(key), null);
-      harness.lead(harness.nowMs + delayMs);
+      await harness.lead(harness.nowMs + delayMs);
     }
     take(harness).fail("last");
     assert.notEqual(harness.machine.lockHolder(key), null);
-    harness.lead(harness.nowMs + 6000);
+    await harness.lead(harness.nowMs + 6000);
     const last = { attempts: 3, error: "last", delayMs: 0, deadLetter: bytes("f/1") };
     assert.deepEqual(jobOf(harness), last);
   });
@@ -144,12 +144,12 @@ describe("A failed job", () => {
     const harness = await started();
     harness.run({ type: "lock_release", lock: key, owner: "w", token: take(harness).token });
     take(harness, {});
-    harness.lead(5000);
+    await harness.lead(5000);
     assert.equal(jobOf(harness), undefined);
     const { fail } = take(harness, { policy, lane: "a" });
     await harness.persist();
     await harness.restart();
-    harness.lead(10_000);
+    await harness.lead(10_000);
     assert.deepEqual([jobOf(harness)?.attempts, jobOf(harness)?.error], [1, "the claim expired"]);
     assert.equal(fail().type, "lock_lost");
   });
@@ -157,7 +157,7 @@ describe("A failed job", () => {
   it("keeps its attempts when its holder writes it, and loses them when others do", async () => {
     const harness = await started();
     take(harness).fail();
-    harness.lead(1000);
+    await harness.lead(1000);
     const { fence, fail } = take(harness);
     harness.run(make.put("q/1", "half", { fence }));
     fail();
@@ -190,7 +190,7 @@ describe("A job that is written again while a worker has it", () => {
       }
       harness.run(make.append("q/1", "!", { fence }));
       const changes = harness.changes.length;
-      end(harness, claim);
+      await end(harness, claim);
       assert.deepEqual([valueOf(harness), jobOf(harness)], ["new!", undefined]);
       assert.deepEqual(await free(harness), ["q/1"]);
       assert.ok(harness.changes.length > changes);

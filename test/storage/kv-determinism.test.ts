@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 import { it } from "node:test";
 import * as fc from "fast-check";
+import { predates } from "../../cluster/feature-level.ts";
 import { Revision } from "../../cluster/types.ts";
 import { encodeCommandEnvelope } from "../../storage/commands/command-codec.ts";
 import { encodeEntryPayload } from "../../storage/commands/entry-payload.ts";
@@ -26,6 +27,8 @@ const options: HarnessOptions = {
 const entry = fc.record({
   floor: fc.constantFrom(0, 0, 0, 7, 30),
   envelopes: fc.array(envelope, { maxLength: 4 }),
+  /** The time since the last entry, if this one has a time. */
+  passedMs: fc.constantFrom(null, 0, 700),
 });
 
 /** Things that can happen to one replica between two log entries. */
@@ -52,8 +55,13 @@ it("The same entries give the same bytes, results and digests, whatever the batc
     fc.property(steps, async (plan) => {
       let left = await ShardHarness.create(options);
       let right = await ShardHarness.create(options);
-      for (const [{ floor, envelopes }, leftEvent, rightEvent] of plan) {
-        const payload = encodeEntryPayload(Revision(floor), envelopes.map(encodeCommandEnvelope));
+      let ms = 0;
+      for (const [{ floor, envelopes, passedMs }, leftEvent, rightEvent] of plan) {
+        ms += passedMs ?? 0;
+        const hasTime = passedMs !== null && !predates(left.machine.featureLevel, "stamped_time");
+        const time = hasTime ? { lifeMs: ms, delayMs: 2 * ms } : undefined;
+        const commands = envelopes.map(encodeCommandEnvelope);
+        const payload = encodeEntryPayload(Revision(floor), commands, undefined, time);
         const leftResults = left.applyEntry(payload).map((result) => hex(result.encode()));
         const rightResults = right.applyEntry(payload).map((result) => hex(result.encode()));
         assert.deepEqual(rightResults, leftResults);

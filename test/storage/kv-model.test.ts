@@ -28,7 +28,7 @@ function seen(result: CommandResult): Seen {
     case "delete":
       return { ...seenOperation(result), revision: result.revision };
     case "update":
-      return { ...result, value: text(result.value) };
+      return seenOperation(result);
     case "transaction":
       return { ...result, results: result.results.map(seenOperation) };
     case "condition_failed":
@@ -54,10 +54,12 @@ function seenOperation(
     }
     case "delete":
       return { type: "delete", deleted: result.deleted, previous: textOf(result.previous) };
-    case "update":
-      return { ...result, value: text(result.value) };
+    case "update": {
+      const { expiresInMs: _, ...update } = result;
+      return { ...update, value: text(result.value) };
+    }
     default:
-      throw new Error("unknown operation");
+      return result;
   }
 }
 

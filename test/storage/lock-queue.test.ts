@@ -58,7 +58,7 @@ test("an encoded queue behaves like a list, and has the bytes of that list", asy
 });
 
 test("passing a lock decodes as few parties with 1,000 waiters as with 10", async (context) => {
-  const read = context.mock.method(partyForms.plain, "read");
+  const read = context.mock.method(partyForms.clock, "read");
   const counts = [];
   for (const waiters of [10, 1000]) {
     const harness = await ShardHarness.create();

@@ -12,7 +12,7 @@ import {
   lockQueueBytesMax,
   lockWaitersMax,
 } from "../../storage/machine/locks/lock-table.ts";
-import { bytes, make, plain, ShardHarness } from "../support/shard-harness.ts";
+import { bytes, kindsOf, make, plain, ShardHarness } from "../support/shard-harness.ts";
 
 function view(harness: ShardHarness, lock: string): LockView {
   const result = harness.machine.query({ type: "lock", lock: bytes(lock) });
@@ -181,9 +181,9 @@ describe("time to live of locks", () => {
     const harness = await ShardHarness.create();
     const first = tokenOf(harness.run(make.acquire("l", "a", { ttlMs: 5000 })));
     harness.run(make.acquire("l", "b", { ttlMs: 60_000 }));
-    harness.lead(4900);
+    await harness.lead(4900);
     assert.deepEqual(owners(harness, "l"), ["a", "b"]);
-    harness.lead(5000);
+    await harness.lead(5000);
     assert.deepEqual(owners(harness, "l"), ["b"]);
     assert.ok((view(harness, "l").holder?.token ?? 0) > first);
   });
@@ -191,13 +191,13 @@ describe("time to live of locks", () => {
   it("starts again with each keep-alive and each repeated request", async () => {
     const harness = await ShardHarness.create();
     const token = tokenOf(harness.run(make.acquire("l", "a", { ttlMs: 5000 })));
-    harness.lead(4000);
+    await harness.lead(4000);
     harness.run(keepAlive("l", "a", token, 5000));
-    harness.lead(8000);
+    await harness.lead(8000);
     harness.run(make.acquire("l", "a", { ttlMs: 5000, token }));
-    harness.lead(12_900);
+    await harness.lead(12_900);
     assert.deepEqual(owners(harness, "l"), ["a"]);
-    harness.lead(13_000);
+    await harness.lead(13_000);
     assert.deepEqual(owners(harness, "l"), [null]);
   });
 
@@ -210,9 +210,9 @@ describe("time to live of locks", () => {
       for (const ttlMs of [2000, 20_000]) {
         const harness = await ShardHarness.create();
         harness.run(renew(tokenOf(harness.run(make.acquire("l", "a", { ttlMs: 5000 }))), ttlMs));
-        harness.lead(ttlMs - 100);
+        await harness.lead(ttlMs - 100);
         assert.deepEqual(owners(harness, "l"), ["a"]);
-        harness.lead(ttlMs);
+        await harness.lead(ttlMs);
         assert.deepEqual(owners(harness, "l"), [null]);
       }
     }
@@ -222,12 +222,12 @@ describe("time to live of locks", () => {
     const harness = await ShardHarness.create();
     const token = tokenOf(harness.run(make.acquire("l", "a", { ttlMs: 60_000 })));
     harness.run(make.acquire("l", "b", { ttlMs: 2000 }), make.acquire("l", "c", { ttlMs: 5000 }));
-    harness.lead(3000);
+    await harness.lead(3000);
     assert.deepEqual(owners(harness, "l"), ["a", "c"]);
     harness.run(release("l", "a", token));
-    harness.lead(7900);
+    await harness.lead(7900);
     assert.deepEqual(owners(harness, "l"), ["c"]);
-    harness.lead(8000);
+    await harness.lead(8000);
     assert.deepEqual(owners(harness, "l"), [null]);
   });
 
@@ -252,19 +252,19 @@ describe("time to live of locks", () => {
     assert.deepEqual(owners(harness, "l"), ["a", "b"]);
     harness.run(release("l", "a", null), giveUp("b", again));
     assert.deepEqual(owners(harness, "l"), ["b"]);
-    harness.lead(9900);
+    await harness.lead(9900);
     assert.deepEqual(owners(harness, "l"), ["b"]);
-    harness.lead(10_000);
+    await harness.lead(10_000);
     assert.deepEqual(owners(harness, "l"), [null]);
   });
 
   it("does not take the lock from a holder that renewed it after the expiration was proposed", async () => {
     const harness = await ShardHarness.create();
     const token = tokenOf(harness.run(make.acquire("l", "a", { ttlMs: 1000 })));
-    harness.lead(900);
+    await harness.lead(900);
     harness.nowMs = 1000;
-    const due = harness.machine.dueCommands(10);
-    assert.equal(due.length, 1);
+    const due = await harness.due();
+    assert.deepEqual(kindsOf(due), ["lock_holder"]);
     harness.run(keepAlive("l", "a", token, 1000));
     harness.applyDue(due);
     assert.deepEqual(owners(harness, "l"), ["a"]);
@@ -291,13 +291,13 @@ describe("a request that waits for a lock", () => {
     const place = queue(harness, "b");
     assert.equal(harness.run(keepAlive("l", "b", place)).type, "lock_queued");
     harness.run(release("l", "a", null));
-    harness.lead(lockClaimMs - 100);
+    await harness.lead(lockClaimMs - 100);
     const token = tokenOf(harness.run(keepAlive("l", "b", place, 60_000)));
     assert.ok(token > place);
     assert.equal(view(harness, "l").holder?.token, token);
     // The request claims the lock a second time, as if the first answer was lost.
     assert.equal(tokenOf(harness.run(keepAlive("l", "b", place, 60_000))), token);
-    harness.lead(lockClaimMs + 59_000);
+    await harness.lead(lockClaimMs + 59_000);
     assert.deepEqual(owners(harness, "l"), ["b"]);
   });
 
@@ -335,9 +335,9 @@ describe("a request that waits for a lock", () => {
     queue(harness, "e");
     harness.run(release("l", "a", null));
     assert.deepEqual(owners(harness, "l"), ["b", "c", "d", "e"]);
-    harness.lead(lockClaimMs - 100);
+    await harness.lead(lockClaimMs - 100);
     assert.deepEqual(owners(harness, "l"), ["b", "c", "d", "e"]);
-    harness.lead(lockClaimMs + 100);
+    await harness.lead(lockClaimMs + 100);
     assert.deepEqual(owners(harness, "l"), ["d"]);
   });
 
@@ -348,7 +348,7 @@ describe("a request that waits for a lock", () => {
     queue(harness, "c");
     harness.run(release("l", "a", null));
     assert.equal(harness.machine.deadlineCount, 2);
-    harness.lead(1100);
+    await harness.lead(1100);
     assert.deepEqual(owners(harness, "l"), [null]);
     assert.deepEqual(harness.wakeups, ["l b", "l c"]);
     assert.equal(harness.machine.deadlineCount, 0);
@@ -369,7 +369,7 @@ describe("a request that waits for a lock", () => {
     const place = queue(harness, "b");
     queue(harness, "c");
     harness.run(release("l", "a", null), keepAlive("l", "b", place, 1000));
-    harness.lead(1000);
+    await harness.lead(1000);
     assert.deepEqual(owners(harness, "l"), ["c"]);
   });
 
@@ -377,11 +377,11 @@ describe("a request that waits for a lock", () => {
     const harness = await ShardHarness.create();
     harness.run(make.acquire("l", "a", { ttlMs: 600_000 }));
     const [b, c] = [queue(harness, "b", { ttlMs: 2000, served: null }), queue(harness, "c")];
-    harness.lead(1500);
+    await harness.lead(1500);
     harness.run(keepAlive("l", "b", b, 2000), keepAlive("l", "c", c, 2000));
-    harness.lead(3400);
+    await harness.lead(3400);
     assert.deepEqual(owners(harness, "l"), ["a", "b", "c"]);
-    harness.lead(3500);
+    await harness.lead(3500);
     assert.deepEqual(owners(harness, "l"), ["a", "c"]);
   });
 
@@ -392,9 +392,9 @@ describe("a request that waits for a lock", () => {
     queue(harness, "c", { ttlMs: 600_000 });
     await harness.persist();
     await harness.restart();
-    harness.lead(29_900);
+    await harness.lead(29_900);
     assert.deepEqual(owners(harness, "l"), ["a", "b", "c"]);
-    harness.lead(30_100);
+    await harness.lead(30_100);
     assert.deepEqual(owners(harness, "l"), ["a"]);
   });
 
@@ -445,7 +445,7 @@ describe("a fence", () => {
       assert.notEqual(harness.run(command).type, "lock_lost", command.type);
     }
     harness.run(make.acquire("l", "b"));
-    harness.lead(1000);
+    await harness.lead(1000);
     assert.deepEqual(owners(harness, "l"), ["b"]);
     const digest = harness.machine.digest;
     for (const command of guarded(token)) {

@@ -2,16 +2,13 @@ import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
 import { newestFeatureLevel } from "../../cluster/feature-level.ts";
 import { ShardId, Term } from "../../cluster/types.ts";
-import {
-  decodeCommandEnvelope,
-  encodeCommandEnvelope,
-} from "../../storage/commands/command-codec.ts";
+import { encodeCommandEnvelope } from "../../storage/commands/command-codec.ts";
 import type { Command } from "../../storage/commands/commands.ts";
 import { newJob } from "../../storage/commands/job-state.ts";
 import { StoreFailure } from "../../storage/disk/failure.ts";
 import type { StateStore } from "../../storage/state/state-store.ts";
 import { LoneGroups, n1, n2, votersOf } from "../server/lone-groups.ts";
-import { bytes, make, plain, ShardHarness } from "../support/shard-harness.ts";
+import { bytes, kindsOf, make, plain, ShardHarness } from "../support/shard-harness.ts";
 import { NamespaceHarness } from "./namespace/harness.ts";
 
 const withDeadline: Record<string, (name: string, ttlMs: number) => Command> = {
@@ -21,32 +18,31 @@ const withDeadline: Record<string, (name: string, ttlMs: number) => Command> = {
   delay: (name, delayMs) => make.put(name, "v", { job: { ...newJob, delayMs } }),
 };
 
-function kindsOf(due: readonly Uint8Array[]): readonly string[] {
-  const commands = due.map((each) => decodeCommandEnvelope(each).command);
-  return commands.flatMap((command) => (command.type === "expire" ? [command.kind] : []));
-}
-
 for (const [crowd, commandOf] of Object.entries(withDeadline)) {
   test(`other deadlines do not wait behind a backlog of the kind ${crowd}`, async () => {
     const harness = await ShardHarness.create();
     harness.clusterLevel = newestFeatureLevel;
-    harness.lead(1000);
+    await harness.lead(1000);
     const others = Object.keys(withDeadline).filter((kind) => kind !== crowd);
     harness.apply(Array.from({ length: 1000 }, (_, at) => plain(commandOf(`many/${at}`, 100))));
     harness.run(...others.map((kind) => withDeadline[kind]?.(kind, 200) ?? assert.fail()));
-    const tick = () => {
+    const proposed: Uint8Array[] = [];
+    const tick = async () => {
       harness.nowMs += 100;
-      return kindsOf(harness.machine.dueCommands(256, Term(1), "prompt"));
+      const due = await harness.due(256, "prompt");
+      proposed.push(...due);
+      return kindsOf(due);
     };
-    const first = tick().length;
+    const first = (await tick()).length;
     assert.ok(first > 0 && first <= 64, `${first} in one tick`);
-    assert.deepEqual([...tick()].sort(), others.sort());
+    assert.deepEqual([...(await tick())].sort(), others.sort());
     // The backlog must not grow under steady writes.
     harness.apply(Array.from({ length: 200 }, (_, at) => plain(commandOf(`new/${at}`, 60_000))));
-    assert.deepEqual([tick().length, tick().length], [200, 0]);
+    assert.deepEqual([(await tick()).length, (await tick()).length], [200, 0]);
     let count = first + 200;
-    while (harness.machine.hasBacklog) {
-      count += kindsOf(harness.machine.dueCommands(256)).length;
+    harness.applyDue(proposed);
+    for (let round = 0; round < 10; round++) {
+      count += (await harness.runDue(256)).filter(({ type }) => type === "expire").length;
     }
     assert.equal(count, 1000);
   });
@@ -54,36 +50,38 @@ for (const [crowd, commandOf] of Object.entries(withDeadline)) {
   test(`each kind gets its share while a backlog of the kind ${crowd} grows`, async () => {
     const harness = await ShardHarness.create();
     harness.clusterLevel = newestFeatureLevel;
-    harness.lead(1000);
-    const add = (kind: string, name: string, count: number) => {
+    await harness.lead(1000);
+    const add = (kind: string, name: string, count: number, ttlMs: number) => {
       const commandOfKind = withDeadline[kind] ?? assert.fail();
       const names = Array.from({ length: count }, (_, at) => `${kind}/${name}/${at}`);
-      harness.apply(names.map((each) => plain(commandOfKind(each, 100))));
-      return kind;
+      harness.apply(names.map((each) => plain(commandOfKind(each, ttlMs))));
     };
-    const due = (limit: number, scope: "prompt" | "all") => {
+    const due = async (limit: number, scope: "prompt" | "all") => {
       harness.nowMs += 100;
-      const kinds = kindsOf(harness.machine.dueCommands(limit, Term(1), scope));
-      assert.ok(kinds.length <= limit);
+      const commands = await harness.due(limit, scope);
+      assert.ok(commands.length <= limit);
+      const kinds = kindsOf(commands);
       return Object.keys(withDeadline).map((kind) => kinds.filter((it) => it === kind).length);
     };
-    const others = Object.keys(withDeadline).filter((kind) => kind !== crowd);
-    add(crowd, "first", 1000);
-    due(256, "prompt");
-    add(crowd, "second", 1000);
-    others.forEach((kind) => add(kind, "lone", 1));
+    add(crowd, "first", 1000, 200);
+    for (const kind of Object.keys(withDeadline).filter((each) => each !== crowd)) {
+      add(kind, "lone", 1, 300);
+      add(kind, "many", 200, 400);
+    }
+    await due(256, "prompt");
+    await due(256, "prompt");
+    add(crowd, "second", 1000, 100);
     assert.deepEqual(
-      due(256, "prompt").toSorted((a, b) => a - b),
-      [1, 1, 1, 253],
+      (await due(256, "prompt")).toSorted((a, b) => a - b),
+      [1, 1, 1, 252],
     );
-    others.forEach((kind) => add(kind, "many", 200));
-    assert.deepEqual(due(128, "all"), [32, 32, 32, 32]);
+    assert.deepEqual(await due(128, "all"), [32, 32, 32, 32]);
   });
 }
 
 test("the keys of a TTL group count toward the size of a piece", async () => {
   const harness = await ShardHarness.create();
-  harness.lead(1000);
+  await harness.lead(1000);
   for (let at = 0; at < 10; at++) {
     const group = bytes(`group-${at}`);
     harness.run({ type: "group_keep", group, ttlMs: 100 });
@@ -95,32 +93,13 @@ test("the keys of a TTL group count toward the size of a piece", async () => {
   assert.equal(harness.machine.dueCommands(256).length, 3);
 });
 
-test("checkpoints are bulk work, too, and hold up an expiration for a second at most", async () => {
-  const harness = await ShardHarness.create();
-  harness.lead(1000);
-  const puts = Array.from({ length: 2000 }, (_, at) => make.put(`${at}`, "v", { ttlMs: 20_000 }));
-  harness.apply([...puts, make.put("short", "v", { ttlMs: 5050 })].map(plain));
-  harness.lead(5900);
-  const recordsOf = (scope: "prompt" | "all") =>
-    harness.machine
-      .dueCommands(256, Term(1), scope)
-      .map((each) => decodeCommandEnvelope(each).command)
-      .map((command) =>
-        command.type === "ttl_checkpoint" ? command.remaining.length : command.type,
-      );
-  harness.nowMs += 200;
-  assert.deepEqual([recordsOf("prompt"), recordsOf("all")], [[16], [256]]);
-  harness.nowMs += 1000;
-  assert.deepEqual([recordsOf("all"), recordsOf("all")], [[256], ["expire"]]);
-});
-
 test("many leases that end together are a backlog", async () => {
   const harness = await NamespaceHarness.create();
-  harness.lead(100);
+  await harness.lead(100);
   for (let id = 1n; id <= 172n; id++) {
     harness.send({ type: "grant", id, ttlSeconds: 2, quotaBytes: 2 ** 30 });
   }
-  harness.lead(1900);
+  await harness.lead(1900);
   harness.nowMs += 200;
   const counts = (["prompt", "prompt", "all", "all"] as const).map(
     (scope) => harness.machine.dueCommands(256, Term(harness.term), scope).length,
@@ -130,7 +109,7 @@ test("many leases that end together are a backlog", async () => {
 
 test("a backlog of leases does not grow with new ones", async () => {
   const harness = await NamespaceHarness.create();
-  harness.lead(100);
+  await harness.lead(100);
   const grant = (from: bigint, to: bigint) => {
     for (let id = from; id <= to; id++) {
       harness.send({ type: "grant", id, ttlSeconds: 2, quotaBytes: 2 ** 30 });
@@ -138,7 +117,7 @@ test("a backlog of leases does not grow with new ones", async () => {
   };
   const tick = () => harness.machine.dueCommands(256, Term(harness.term), "prompt").length;
   grant(1n, 100n);
-  harness.lead(1900);
+  await harness.lead(1900);
   harness.nowMs += 200;
   assert.deepEqual([tick(), tick()], [16, 0]);
   grant(101n, 140n);

@@ -49,7 +49,7 @@ export class MovingShards {
   }
 
   static async create(): Promise<MovingShards> {
-    const deadlines = { checkpointIntervalMs: 10_000 };
+    const deadlines = { idleMs: 10_000 };
     return new MovingShards(
       await ShardHarness.create({ shard: first, deadlines }),
       await ShardHarness.create({ shard: second, deadlines }),

@@ -187,7 +187,7 @@ export class NaiveModel {
     const spared = locks.filter((name) => this.#isRewritten(name));
     const results: Seen[] = [];
     for (const operation of operations) {
-      const isUpdate = operation.type === "increment" || operation.type === "append";
+      const isUpdate = ["increment", "append", "touch"].includes(operation.type);
       const isSpared = operation.type === "delete" && spared.includes(text(operation.key));
       const run = () => (isUpdate ? this.#single(operation, next) : this.#operate(operation, next));
       const result = isSpared
@@ -201,7 +201,10 @@ export class NaiveModel {
         return result;
       }
       const { revision: _, ...rest } = result;
-      results.push(rest);
+      // In a transaction, each touch of a key counts as a write.
+      const isTouch = result["type"] === "touch";
+      this.revision = isTouch ? next : this.revision;
+      results.push(isTouch ? result : rest);
     }
     const hasChanged = this.revision !== before.revision;
     for (const name of locks) {

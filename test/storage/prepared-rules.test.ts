@@ -4,7 +4,7 @@ import { test } from "node:test";
 import { DecidedWrites } from "../../storage/backup/shards/decided-writes.ts";
 import { newJob } from "../../storage/commands/job-state.ts";
 import { recordAfterAll } from "../../storage/machine/keys/branch-plan.ts";
-import { decodeStoredRecord } from "../../storage/machine/keys/key-table.ts";
+import { decodeStoredRecord } from "../../storage/machine/keys/key-record.ts";
 import { stateTable } from "../../storage/state/state-tables.ts";
 import { bytes, make, plain, ShardHarness } from "../support/shard-harness.ts";
 

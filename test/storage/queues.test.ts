@@ -146,10 +146,10 @@ describe("A queue", () => {
     const token = tokenOf(harness.run(take("q/1", 5000)));
     const eventsBefore = harness.changes.length;
     harness.nowMs += 4999;
-    harness.runDue();
+    await harness.runDue();
     assert.deepEqual(await free(harness), []);
     harness.nowMs += 1000;
-    harness.runDue();
+    await harness.runDue();
     assert.deepEqual(await free(harness), ["q/1"]);
     const event = harness.changes.at(-1)?.events[0];
     assert.equal(harness.changes.length, eventsBefore + 1);
@@ -179,10 +179,10 @@ describe("A queue", () => {
       harness.run({ type: "group_keep", group, ttlMs: 5000 }, make.put("q/1", "job", { ttlMs }));
       const token = tokenOf(harness.run(take("q/1")));
       harness.run({ type: "lock_release", lock: bytes("q/1"), owner: "worker", token });
-      harness.lead(4900);
+      await harness.lead(4900);
       const record = harness.machine.get(bytes("q/1"));
       assert.deepEqual([String(record?.value), record?.contentType], ["job", "text/plain"]);
-      harness.lead(6000);
+      await harness.lead(6000);
       assert.deepEqual(await free(harness), []);
     }
   });
@@ -192,15 +192,15 @@ describe("A queue", () => {
     harness.run(take("q/1", 5000));
     await harness.persist();
     await harness.restart();
-    await harness.machine.deadlinesRestored();
+    await harness.machine.deadlinesRead();
     const other = await ShardHarness.create();
     await harness.sendSnapshot(other);
-    await other.machine.deadlinesRestored();
+    await other.machine.deadlinesRead();
     for (const each of [harness, other]) {
       assert.deepEqual(await free(each), []);
-      each.lead(each.nowMs + 4900);
+      await each.lead(each.nowMs + 4900);
       assert.deepEqual(await free(each), []);
-      each.lead(each.nowMs + 1000);
+      await each.lead(each.nowMs + 1000);
       assert.deepEqual(await free(each), ["q/1"]);
     }
   });

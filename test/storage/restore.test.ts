@@ -124,13 +124,13 @@ test("remaining times stand still until the shard opens", async () => {
   const keys = [key("own", { time }), key("member", { time, group: bytes("g") })];
   const present = () => keys.map((each) => shard.machine.get(each.key) !== null);
   shard.run(stage(1, "loading"), load(1, keys));
-  shard.lead(100_000);
+  await shard.lead(100_000);
   shard.run(stage(1, "open"));
-  await shard.machine.deadlinesRestored();
+  await shard.machine.deadlinesRead();
   assert.equal(shard.machine.get(bytes("own"))?.ttlMs, 60_000);
-  shard.lead(104_900);
+  await shard.lead(104_900);
   assert.deepEqual(present(), [true, true]);
-  shard.lead(106_000);
+  await shard.lead(106_000);
   assert.deepEqual(present(), [false, false]);
 });
 
@@ -190,7 +190,7 @@ test("an abandoned restore leaves no key, no kept answer and no time of a TTL gr
   assert.deepEqual([shard.machine.get(bytes("a")), shard.machine.keptAnswerBytes], [null, 0]);
   shard.run(stage(3, "closed"), stage(3, "loading"), inGroup(3, 60_000), stage(3, "open"));
   assert.equal(shard.run(discard(2)).type, "restore_superseded");
-  await shard.machine.deadlinesRestored();
-  shard.lead(10_000);
+  await shard.machine.deadlinesRead();
+  await shard.lead(10_000);
   assert.notEqual(shard.machine.get(bytes("a")), null);
 });

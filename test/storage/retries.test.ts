@@ -237,10 +237,10 @@ describe("an idempotency key", () => {
 describe("the answer to an idempotency key", () => {
   const keptMs = stateLimits.answersKeptMs;
   /** Lets time pass in steps of a second, and applies the commands that the leader proposes. */
-  const lead = (harness: ShardHarness, ms: number): void => {
+  const lead = async (harness: ShardHarness, ms: number) => {
     for (const endMs = harness.nowMs + ms; harness.nowMs < endMs;) {
       harness.nowMs = Math.min(endMs, harness.nowMs + 1000);
-      harness.runDue();
+      await harness.runDue();
     }
   };
   const ask = (harness: ShardHarness, key: string, client?: string): CommandOutcome =>
@@ -253,16 +253,16 @@ describe("the answer to an idempotency key", () => {
     for (let other = 0; other < 1000; other++) {
       ask(harness, `other${other}`, "10.0.0.2");
     }
-    lead(harness, keptMs);
+    await lead(harness, keptMs);
     assert.equal(ask(harness, "young").replayed, true);
-    lead(harness, 2 * timePassedMsMax);
+    await lead(harness, 2 * timePassedMsMax);
     assert.equal(ask(harness, "young").replayed, false);
     assert.equal(await recomputeDigest(harness.machine), harness.machine.digest);
   });
 
   it("is never removed early, even if two leaders count the same time, or after a pause or a restart", async () => {
     const harness = await ShardHarness.create();
-    lead(harness, 100_000);
+    await lead(harness, 100_000);
     ask(harness, "key");
     for (let round = 0; round < 19; round++) {
       harness.nowMs += timePassedMsMax;
@@ -273,12 +273,12 @@ describe("the answer to an idempotency key", () => {
     }
     // The shard has no leader for hours, and does not count this time.
     harness.nowMs += 10 * keptMs;
-    harness.runDue();
+    await harness.runDue();
     await harness.persist();
     await harness.restart();
-    harness.runDue();
+    await harness.runDue();
     assert.equal(ask(harness, "key").replayed, true);
-    lead(harness, 3 * timePassedMsMax);
+    await lead(harness, 3 * timePassedMsMax);
     assert.equal(ask(harness, "key").replayed, false);
   });
 
@@ -291,11 +291,11 @@ describe("the answer to an idempotency key", () => {
     await harness.persist();
     const before = (await harness.rows()).length;
     assert.ok(before > 1300);
-    lead(harness, keptMs + 3 * timePassedMsMax);
+    await lead(harness, keptMs + 3 * timePassedMsMax);
     await harness.persist();
-    // Only the shard's clock and its feature level are left.
-    assert.equal((await harness.rows()).length, 2);
-    lead(harness, 10 * timePassedMsMax);
+    // Only the shard's two clocks and its feature level are left.
+    assert.equal((await harness.rows()).length, 3);
+    await lead(harness, 10 * timePassedMsMax);
     assert.deepEqual(harness.machine.dueCommands(10), []);
   });
 
@@ -336,7 +336,7 @@ describe("the answer to an idempotency key", () => {
     for (let number = 0; number < 50; number++) {
       assert.equal(ask(harness, `own${number}`, "modest").result.type, "update");
     }
-    lead(harness, keptMs + 3 * timePassedMsMax);
+    await lead(harness, keptMs + 3 * timePassedMsMax);
     assert.equal(ask(harness, "new", "greedy").result.type, "update");
   });
 
@@ -354,9 +354,9 @@ describe("the answer to an idempotency key", () => {
     assert.equal(harness.run(acknowledge("never used")).type, "done");
     // If an idempotency key is used again after its answer was removed, the shard stores a new
     // answer. It keeps the new answer for the full time.
-    lead(harness, keptMs / 2);
+    await lead(harness, keptMs / 2);
     assert.equal(ask(harness, "key0").replayed, false);
-    lead(harness, keptMs / 2 + 3 * timePassedMsMax);
+    await lead(harness, keptMs / 2 + 3 * timePassedMsMax);
     assert.equal(ask(harness, "key0").replayed, true);
     assert.equal(await recomputeDigest(harness.machine), harness.machine.digest);
   });
@@ -366,7 +366,7 @@ describe("the answer to an idempotency key", () => {
     const early = keyed(make.increment("n", 1n), "early");
     const first = one(harness, { ...early, level: firstFeatureLevel });
     assert.deepEqual(ask(harness, "early"), { ...first, replayed: true });
-    lead(harness, keptMs + 3 * timePassedMsMax);
+    await lead(harness, keptMs + 3 * timePassedMsMax);
     assert.equal(ask(harness, "early").replayed, false);
   });
 });

@@ -91,14 +91,6 @@ test("of the waiting commands of one lock, only one needs memory for its queue",
   }
 });
 
-test("checkpoints rewrite only a few large locks at a time", async () => {
-  const commands = (await withLargeLocks(20)).lead(10_500);
-  const { length } = commands.flatMap((each) =>
-    each.type === "ttl_checkpoint" ? each.remaining : [],
-  );
-  assert.ok(length > 0 && length <= 6, `${length} checkpoints`);
-});
-
 test("a large put pays for an old value of its own size, unless it returns that value", async () => {
   const harness = await ShardHarness.create();
   harness.run(make.put("a", "x".repeat(100 * KiB)));

@@ -1,9 +1,8 @@
 import assert from "node:assert/strict";
 import { describe, it } from "node:test";
 import * as fc from "fast-check";
-import type { Command } from "../../storage/commands/commands.ts";
 import { DeadlineHeap } from "../../storage/state/deadline-heap.ts";
-import { bytes, make, ShardHarness } from "../support/shard-harness.ts";
+import { bytes, kindsOf, make, ShardHarness } from "../support/shard-harness.ts";
 import { fuzzParameters } from "../support/seed.ts";
 import { recomputeDigest } from "../support/rows.ts";
 
@@ -15,20 +14,16 @@ function remaining(harness: ShardHarness, key: string): number | null | undefine
   return harness.machine.get(bytes(key))?.expiresInMs;
 }
 
-function types(commands: readonly Command[]): readonly string[] {
-  return commands.map((command) => command.type);
-}
-
 describe("a key with a time to live", () => {
   it("exists until the time is over, and is then deleted with an event", async () => {
     const harness = await ShardHarness.create();
     harness.run(make.put("k", "1", { ttlMs: 5000 }), make.put("stays", "2"));
-    harness.lead(4900);
+    await harness.lead(4900);
     assert.ok(exists(harness, "k"));
     assert.equal(remaining(harness, "k"), 100);
     assert.equal(remaining(harness, "stays"), null);
     assert.equal(harness.expiredCount, 0);
-    harness.lead(5000);
+    await harness.lead(5000);
     assert.equal(harness.expiredCount, 1);
     assert.ok(!exists(harness, "k"));
     assert.ok(exists(harness, "stays"));
@@ -42,7 +37,7 @@ describe("a key with a time to live", () => {
     const harness = await ShardHarness.create();
     const put = (key: string) => make.put(key, "1", { ttlMs: 2000 });
     harness.run(put("touched"), put("kept"), put("renewed"), put("freed"), put("forever"));
-    harness.lead(1000);
+    await harness.lead(1000);
     harness.run(
       make.touch("touched", 5000),
       make.put("kept", "2", { ttlMs: "keep" }),
@@ -52,19 +47,19 @@ describe("a key with a time to live", () => {
       make.put("forever", "2"),
     );
     assert.equal(harness.machine.get(bytes("kept"))?.ttlMs, 2000);
-    harness.lead(1900);
+    await harness.lead(1900);
     assert.ok(exists(harness, "kept"));
-    harness.lead(2000);
+    await harness.lead(2000);
     assert.ok(!exists(harness, "kept"));
-    harness.lead(3900);
+    await harness.lead(3900);
     assert.ok(exists(harness, "renewed"));
-    harness.lead(4000);
+    await harness.lead(4000);
     assert.ok(!exists(harness, "renewed"));
-    harness.lead(5900);
+    await harness.lead(5900);
     assert.ok(exists(harness, "touched"));
-    harness.lead(6000);
+    await harness.lead(6000);
     assert.ok(!exists(harness, "touched"));
-    harness.lead(60_000);
+    await harness.lead(60_000);
     assert.ok(exists(harness, "freed"));
     assert.ok(exists(harness, "forever"));
   });
@@ -84,11 +79,11 @@ describe("a key with a time to live", () => {
   it("does not expire if it was renewed after its expiration was proposed", async () => {
     const harness = await ShardHarness.create();
     harness.run(make.put("k", "1", { ttlMs: 1000 }));
-    harness.lead(900);
+    await harness.lead(900);
     for (const renew of [make.touch("k", 1000), make.put("k", "2", { ttlMs: 1000 })]) {
       harness.nowMs += 1000;
-      const due = harness.machine.dueCommands(10);
-      assert.ok(due.length > 0);
+      const due = await harness.due();
+      assert.deepEqual(kindsOf(due), ["key"]);
       harness.run(renew);
       harness.applyDue(due);
       assert.ok(exists(harness, "k"));
@@ -98,24 +93,25 @@ describe("a key with a time to live", () => {
   it("is proposed for expiration again if the first command was lost", async () => {
     const harness = await ShardHarness.create();
     harness.run(make.put("k", "1", { ttlMs: 1000 }));
-    harness.lead(900);
+    await harness.lead(900);
     harness.nowMs = 1000;
-    assert.equal(harness.machine.dueCommands(10).length, 1);
+    assert.deepEqual(kindsOf(await harness.due()), ["key"]);
     for (const now of [2000, 3000, 3900]) {
       harness.nowMs = now;
-      assert.equal(harness.machine.dueCommands(10).length, 0);
+      assert.deepEqual(kindsOf(await harness.due()), []);
     }
     harness.nowMs = 4000;
-    assert.deepEqual(types(harness.runDue()), ["expire"]);
+    await harness.runDue();
     assert.ok(!exists(harness, "k"));
   });
 
-  it("of 0 ms is over at once, but only by a command", async () => {
+  it("is over only by a command", async () => {
     const harness = await ShardHarness.create();
-    harness.lead(1000);
-    harness.run(make.put("k", "1", { ttlMs: 0 }));
+    await harness.lead(1000);
+    harness.run(make.put("k", "1", { ttlMs: 1 }));
+    harness.nowMs += 100;
     assert.ok(exists(harness, "k"));
-    harness.runDue();
+    await harness.runDue();
     assert.ok(!exists(harness, "k"));
   });
 });
@@ -125,10 +121,9 @@ describe("a change of leader", () => {
     const harness = await ShardHarness.create({ deadlines: { graceMs: 500 } });
     harness.run(make.put("k", "1", { ttlMs: 1000 }));
     harness.nowMs = 5000;
-    assert.deepEqual(harness.runDue(), []);
-    harness.lead(5400);
+    await harness.lead(5400);
     assert.ok(exists(harness, "k"));
-    harness.lead(5500);
+    await harness.lead(5500);
     assert.ok(!exists(harness, "k"));
   });
 
@@ -138,26 +133,45 @@ describe("a change of leader", () => {
     for (const harness of [leader, follower]) {
       harness.run(make.put("k", "1", { ttlMs: 10_000 }));
     }
-    leader.lead(6000);
+    await leader.lead(6000);
     follower.nowMs = 6000;
-    follower.lead(9900);
+    await follower.lead(9900);
     assert.ok(exists(follower, "k"));
-    follower.lead(10_000);
+    await follower.lead(10_000);
     assert.ok(!exists(follower, "k"));
   });
 });
 
 describe("a restart", () => {
-  it("extends a time to live by at most a quarter or the checkpoint interval, and never shortens it", async () => {
-    const harness = await ShardHarness.create({ deadlines: { checkpointIntervalMs: 4000 } });
-    harness.run(make.put("long", "1", { ttlMs: 100_000 }), make.put("short", "1", { ttlMs: 8000 }));
-    harness.lead(7000);
+  it("extends a time to live by at most the time without an entry, and never shortens it", async () => {
+    const harness = await ShardHarness.create({ deadlines: { idleMs: 4000 } });
+    harness.run(make.put("k", "1", { ttlMs: 100_000 }));
+    await harness.lead(27_000);
     await harness.persist();
     await harness.restart();
-    assert.ok((remaining(harness, "long") ?? 0) >= 93_000);
-    assert.ok((remaining(harness, "long") ?? 0) <= 93_000 + 4000);
-    assert.ok((remaining(harness, "short") ?? 0) >= 1000);
-    assert.ok((remaining(harness, "short") ?? 0) <= 1000 + 2000);
+    assert.ok((remaining(harness, "k") ?? 0) >= 73_000);
+    assert.ok((remaining(harness, "k") ?? 0) <= 73_000 + 4000);
+  });
+
+  it("after a clean stop loses no time", async () => {
+    const harness = await ShardHarness.create();
+    harness.run(make.put("k", "1", { ttlMs: 100_000 }));
+    await harness.lead(27_300);
+    harness.applyDue([harness.machine.lastCommand() ?? assert.fail()]);
+    await harness.persist();
+    await harness.restart();
+    assert.equal(remaining(harness, "k"), 72_700);
+  });
+
+  it("every six seconds loses less than half of them", async () => {
+    const harness = await ShardHarness.create({ deadlines: { idleMs: 10_000 } });
+    harness.run(make.put("k", "1", { ttlMs: 100_000 }));
+    for (let run = 1; run <= 10; run++) {
+      await harness.lead(run * 6000);
+      await harness.persist();
+      await harness.restart();
+    }
+    assert.ok((remaining(harness, "k") ?? Infinity) < 70_000);
   });
 
   it("does not shorten the time to live of keys that are replayed from the log", async () => {
@@ -172,13 +186,13 @@ describe("a restart", () => {
   it("keeps the time of locks and their queues", async () => {
     const harness = await ShardHarness.create();
     harness.run(make.acquire("l", "a", { ttlMs: 8000 }), make.acquire("l", "b", { ttlMs: 60_000 }));
-    harness.lead(7000);
+    await harness.lead(7000);
     await harness.persist();
     await harness.restart();
     assert.equal(harness.machine.deadlineCount, 2);
-    harness.lead(7900);
+    await harness.lead(7900);
     assert.equal(await lockHolder(harness), "a");
-    harness.lead(7000 + 1000 + 2000);
+    await harness.lead(7000 + 1000 + 3500);
     assert.equal(await lockHolder(harness), "b");
   });
 });
@@ -188,91 +202,33 @@ async function lockHolder(harness: ShardHarness): Promise<string | null> {
   return result.type === "lock" ? (result.lock.holder?.owner ?? null) : null;
 }
 
-describe("checkpoints", () => {
-  it("are made about every quarter of the time to live, and correct a replica that started late", async () => {
-    const leader = await ShardHarness.create();
-    leader.run(make.put("k", "1", { ttlMs: 40_000 }));
-    const late = await ShardHarness.create();
-    late.nowMs = 9000;
-    late.run(make.put("k", "1", { ttlMs: 40_000 }));
-    assert.equal(remaining(late, "k"), 40_000);
-    leader.nowMs = 10_000;
-    const due = leader.machine.dueCommands(10);
-    assert.equal(due.length, 1);
-    late.nowMs = 10_000;
-    late.applyDue(due);
-    assert.equal(remaining(late, "k"), 30_000);
-    leader.applyDue(due);
-    assert.equal(late.machine.digest, leader.machine.digest);
-    assert.deepEqual(types(leader.lead(19_900)), []);
-    assert.deepEqual(types(leader.lead(20_000)), ["ttl_checkpoint"]);
-  });
-
-  it("have no effect if they are old or belong to another deadline", async () => {
+it("An expiration does not shorten a lock or a TTL group that was renewed meanwhile", async () => {
+  const group = { type: "group_keep", group: bytes("g"), ttlMs: 8000 } as const;
+  for (const renew of [group, make.acquire("l", "a", { ttlMs: 8000 })]) {
     const harness = await ShardHarness.create();
-    harness.run(make.put("k", "1", { ttlMs: 40_000 }));
-    harness.nowMs = 10_000;
-    const old = harness.machine.dueCommands(10);
-    harness.run(make.touch("k", 40_000));
-    const digest = harness.machine.digest;
-    harness.applyDue(old);
-    assert.equal(harness.machine.digest, digest);
-    assert.equal(remaining(harness, "k"), 40_000);
-  });
+    harness.run(renew);
+    await harness.lead(7900);
+    harness.nowMs = 8000;
+    const due = await harness.due();
+    assert.equal(kindsOf(due).length, 1);
+    harness.run(renew);
+    harness.applyDue(due);
+    await harness.lead(15_900);
+    assert.equal(harness.machine.deadlineCount, 1, renew.type);
+  }
+});
 
-  it("and expirations do not shorten a lock or a TTL group that was renewed meanwhile", async () => {
-    const group = { type: "group_keep", group: bytes("g"), ttlMs: 8000 } as const;
-    for (const renew of [group, make.acquire("l", "a", { ttlMs: 8000 })]) {
-      for (const proposedMs of [2000, 8000]) {
-        const harness = await ShardHarness.create();
-        harness.run(renew);
-        harness.lead(proposedMs - 100);
-        harness.nowMs = proposedMs;
-        const due = harness.machine.dueCommands(10);
-        assert.equal(due.length, 1);
-        harness.run(renew);
-        harness.applyDue(due);
-        harness.lead(proposedMs + 7900);
-        assert.equal(harness.machine.deadlineCount, 1, `${renew.type} at ${proposedMs}`);
-      }
-    }
-  });
-
-  it("have a limited number of records, and never delay expirations", async () => {
-    const harness = await ShardHarness.create({ deadlines: { checkpointRecordsMax: 10 } });
-    for (let number = 0; number < 100; number++) {
-      harness.run(make.put(`long${number}`, "1", { ttlMs: 20_000 }));
-    }
-    harness.run(make.put("short", "1", { ttlMs: 5000 }));
-    harness.runDue();
-    harness.nowMs = 500;
-    harness.runDue();
-    harness.nowMs = 1900;
-    harness.runDue();
-    harness.nowMs = 3300;
-    harness.runDue();
-    harness.nowMs = 4700;
-    harness.runDue();
-    harness.nowMs = 5000;
-    const commands = harness.runDue(5);
-    assert.deepEqual(types(commands), ["expire", "ttl_checkpoint"]);
-    const [, checkpoint] = commands;
-    assert.equal(checkpoint?.type === "ttl_checkpoint" && checkpoint.remaining.length, 10);
-  });
-
-  it("and expirations together are at most as many as requested, and none if nothing is due", async () => {
-    const harness = await ShardHarness.create();
-    harness.runDue();
-    for (let number = 0; number < 50; number++) {
-      harness.run(make.put(`k${number}`, "1", { ttlMs: 1000 }));
-    }
-    harness.nowMs = 1000;
-    assert.equal(harness.runDue(20).length, 20);
-    assert.equal(harness.runDue(20).length, 20);
-    assert.equal(harness.runDue(20).length, 10);
-    assert.equal(harness.runDue(20).length, 0);
-    assert.equal(harness.machine.deadlineCount, 0);
-  });
+it("The due commands are at most as many as requested, and none if nothing is due", async () => {
+  const harness = await ShardHarness.create();
+  await harness.runDue();
+  for (let number = 0; number < 50; number++) {
+    harness.run(make.put(`k${number}`, "1", { ttlMs: 1000 }));
+  }
+  harness.nowMs = 1000;
+  for (let round = 0; round < 3; round++) {
+    assert.ok((await harness.runDue(20)).length <= 20);
+  }
+  assert.deepEqual([await harness.runDue(20), harness.machine.deadlineCount], [[], 0]);
 });
 
 it("When the state is replaced, its deadlines are replaced, too", async () => {
@@ -285,16 +241,16 @@ it("When the state is replaced, its deadlines are replaced, too", async () => {
   await source.sendSnapshot(target);
   assert.equal(target.machine.deadlineCount, 2);
   assert.equal(remaining(target, "new"), 5000);
-  target.lead(5000);
+  await target.lead(5000);
   assert.ok(!exists(target, "new"));
 });
 
 it("A second expiration of the same key has no effect", async () => {
   const harness = await ShardHarness.create();
   harness.run(make.put("k", "1", { ttlMs: 1000 }));
-  harness.lead(900);
+  await harness.lead(900);
   harness.nowMs = 1000;
-  const due = harness.machine.dueCommands(10);
+  const due = await harness.due();
   harness.applyDue(due);
   harness.applyDue(due);
   assert.equal(harness.machine.deadlineCount, 0);

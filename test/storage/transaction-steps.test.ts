@@ -72,7 +72,7 @@ test("each kind of read waits for exactly the parts that may change its keys", a
 test("an expiration waits for the last part that reads its key, also over a restart", async () => {
   const shard = await ShardHarness.create();
   shard.run({ ...put, ttlMs: 1000 }, prepare("a", part([get])), prepare("b", part([get])));
-  shard.lead(2000);
+  await shard.lead(2000);
   await restart(shard);
   assert.equal(shard.run(abort("a"), prepare("c", part([get]))).type, "key_locked");
   assert.notEqual(shard.machine.get(key), null);
@@ -184,7 +184,7 @@ test("a commit has a revision above those of all its shards", async () => {
 test("an expiration that waits keeps no plain read from its key", async () => {
   const shard = await ShardHarness.create();
   shard.run({ ...put, ttlMs: 1000 }, prepare("a", part([get])));
-  shard.lead(2000);
+  await shard.lead(2000);
   assert.equal(shard.run(part([get])).type, "transaction");
 });
 

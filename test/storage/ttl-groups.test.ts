@@ -23,13 +23,13 @@ describe("A TTL group", () => {
   it("expires with all its keys, after the last renewal", async () => {
     const harness = await withGroup();
     harness.run(make.put("other", "3"));
-    harness.lead(4000);
+    await harness.lead(4000);
     assert.deepEqual(harness.run(keep(5000)), { type: "group_kept", created: false, ttlMs: 5000 });
-    harness.lead(8900);
+    await harness.lead(8900);
     const record = harness.machine.get(bytes("a"));
     assert.deepEqual([record?.ttlMs, record?.expiresInMs], [5000, 100]);
     assert.equal(keysOf(harness, "a", "b"), "a b");
-    harness.lead(9100);
+    await harness.lead(9100);
     assert.equal(keysOf(harness, "a", "b", "other"), "other");
     assert.deepEqual(
       harness.changes.at(-1)?.events.map(({ kind }) => kind),
@@ -42,7 +42,7 @@ describe("A TTL group", () => {
   it("ends at one revision, so that no moment has a part of its keys", async () => {
     const harness = await withGroup();
     harness.clusterLevel = newestFeatureLevel;
-    harness.lead(100);
+    await harness.lead(100);
     harness.run({ type: "group_end", group });
     const [first, second] = harness.changes.at(-1)?.events ?? [];
     assert.equal(first?.revision, second?.revision ?? assert.fail());
@@ -91,7 +91,7 @@ describe("A TTL group", () => {
       }
     }
     for (const nowMs of [2000, 4000, 6000, 8000, 10_000]) {
-      harness.lead(nowMs);
+      await harness.lead(nowMs);
       const alive = [...ends].filter(([, endMs]) => endMs > nowMs).map(([key]) => key);
       assert.equal(keysOf(harness, ...ends.keys()), alive.join(" "), `at ${nowMs} ms`);
     }
@@ -100,7 +100,7 @@ describe("A TTL group", () => {
 
   it("is not ended by an expiration that was proposed before its renewal", async () => {
     const harness = await withGroup();
-    harness.lead(4900);
+    await harness.lead(4900);
     harness.nowMs = 5000;
     const due = harness.machine.dueCommands(10);
     assert.notEqual(due.length, 0);
@@ -127,7 +127,7 @@ describe("A TTL group", () => {
     assert.equal(keysOf(harness, ...keys), "c d e");
     assert.deepEqual(harness.run(make.put("f", "", { ttlMs })), { type: "no_group" });
     assert.deepEqual(harness.run(keep(5000)), { type: "no_group" });
-    harness.lead(2000);
+    await harness.lead(2000);
     assert.equal(keysOf(harness, ...keys), "");
     assert.equal(harness.machine.deadlineCount, 0);
   });
@@ -140,7 +140,7 @@ describe("A TTL group", () => {
     harness.run({ type: "group_end", group }, make.put("c", "own"));
     await harness.persist();
     await harness.restart();
-    harness.lead(1000);
+    await harness.lead(1000);
     assert.equal(keysOf(harness, ...keys), "c");
   });
 
@@ -170,14 +170,14 @@ describe("A TTL group", () => {
     const harness = await withGroup();
     await harness.persist();
     await harness.restart();
-    await harness.machine.deadlinesRestored();
+    await harness.machine.deadlinesRead();
     const other = await ShardHarness.create();
     await harness.sendSnapshot(other);
-    await other.machine.deadlinesRestored();
+    await other.machine.deadlinesRead();
     for (const each of [harness, other]) {
-      each.lead(each.nowMs + 4900);
+      await each.lead(each.nowMs + 4900);
       assert.equal(keysOf(each, "a", "b"), "a b");
-      each.lead(each.nowMs + 1000);
+      await each.lead(each.nowMs + 1000);
       assert.equal(keysOf(each, "a", "b"), "");
     }
   });

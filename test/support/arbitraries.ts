@@ -104,12 +104,25 @@ const append: fc.Arbitrary<AppendCommand> = fc.record({
   fence,
 });
 
+const touch = fc.record(
+  {
+    type: fc.constant("touch" as const),
+    key: bytes,
+    ttlMs: fc.option(duration),
+    condition,
+    fence,
+    wantRecord: fc.constant(true as const),
+  },
+  { requiredKeys: ["type", "key", "ttlMs", "condition", "fence"] },
+);
+
 const operation: fc.Arbitrary<TransactionOperation> = fc.oneof(
   fc.record({ type: fc.constant("get" as const), key: bytes }),
   put,
   remove,
   increment,
   append,
+  touch,
 );
 
 const operator = fc.constantFrom(
@@ -162,7 +175,17 @@ const metadataFields = {
   ttlMs: fc.option(counted),
 };
 const metadata: fc.Arbitrary<KeyMetadata> = fc.record(metadataFields);
-const record: fc.Arbitrary<KeyRecord> = fc.record({ ...metadataFields, value: bytes });
+const record: fc.Arbitrary<KeyRecord> = fc.oneof(
+  fc.record({ ...metadataFields, value: bytes }),
+  fc.record({ ...metadataFields, value: bytes, expiresInMs: counted }),
+);
+const touched = { type: fc.constant("touch" as const), revision, ttlMs: fc.option(counted) };
+const updated = {
+  type: fc.constant("update" as const),
+  created: fc.boolean(),
+  version: counted,
+  value: bytes,
+};
 export const liveRecord: fc.Arbitrary<LiveRecord> = fc.record({
   ...metadataFields,
   value: bytes,
@@ -193,12 +216,11 @@ const operationResult: fc.Arbitrary<TransactionOperationResult> = fc.oneof(
     previous: fc.option(record),
   }),
   fc.constant({ type: "delete", deleted: false, previous: null, rewritten: true } as const),
-  fc.record({
-    type: fc.constant("update" as const),
-    created: fc.boolean(),
-    version: counted,
-    value: bytes,
-  }),
+  fc.record(updated),
+  fc.record({ ...updated, expiresInMs: counted }),
+  fc.record(touched),
+  fc.record({ ...touched, record }),
+  fc.constant({ type: "not_found" } as const),
 );
 
 const refusal = fc.oneof(
@@ -260,6 +282,16 @@ const stepResults: readonly fc.Arbitrary<CommandResult>[] = [
   fc.record({ type: fc.constant("key_locked"), home: shard }),
 ];
 
+export const anyPayload = fc.record({
+  floor: fc.maxSafeNat().map(Revision),
+  commands: fc.array(fc.uint8Array({ maxLength: 200 }), { maxLength: 10 }),
+  stamp: fc.option(
+    fc.record({ atMs: counted, archived: counted, keepMs: counted, bytesMax: counted }),
+    { nil: undefined },
+  ),
+  time: fc.option(fc.record({ lifeMs: counted, delayMs: counted }), { nil: undefined }),
+});
+
 /** Any command, including commands whose combination of fields makes no sense. */
 export const anyCommand: fc.Arbitrary<Command> = fc.oneof(
   put,
@@ -283,6 +315,7 @@ export const anyCommand: fc.Arbitrary<Command> = fc.oneof(
     revision,
   }),
   fc.record({ type: fc.constant("revision_close" as const), revision }),
+  fc.record({ type: fc.constant("horizon" as const), lifeMs: counted }),
   fc.record({
     type: fc.constant("write_gate" as const),
     number: fc.nat(),
@@ -343,13 +376,7 @@ export const anyCommand: fc.Arbitrary<Command> = fc.oneof(
       }),
     ),
   }),
-  fc.record({
-    type: fc.constant("touch" as const),
-    key: bytes,
-    ttlMs: fc.option(duration),
-    condition,
-    fence,
-  }),
+  touch,
   transaction,
   ...steps,
   fc.record({
@@ -480,14 +507,10 @@ const result: fc.Arbitrary<CommandResult> = fc.oneof(
     revision,
     previous: fc.option(record),
   }),
-  fc.record({
-    type: fc.constant("update" as const),
-    created: fc.boolean(),
-    revision,
-    version: counted,
-    value: bytes,
-  }),
-  fc.record({ type: fc.constant("touch" as const), revision, ttlMs: fc.option(counted) }),
+  fc.record({ ...updated, revision }),
+  fc.record({ ...updated, revision, expiresInMs: counted }),
+  fc.record(touched),
+  fc.record({ ...touched, record }),
   fc.record({
     type: fc.constant("transaction" as const),
     succeeded: fc.boolean(),

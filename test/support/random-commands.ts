@@ -82,12 +82,21 @@ const append = fc.record({
   condition,
   fence,
 });
+const touch = fc.record({
+  type: fc.constant("touch" as const),
+  key,
+  ttlMs: fc.constantFrom(null, 1000),
+  condition,
+  fence,
+});
+
 const operation: fc.Arbitrary<TransactionOperation> = fc.oneof(
   fc.record({ type: fc.constant("get" as const), key }),
   put,
   remove,
   increment,
   append,
+  touch,
 );
 const operator = fc.constantFrom(
   "equal" as const,
@@ -156,16 +165,7 @@ export const keyCommand: fc.Arbitrary<Command> = fc.oneof(
   { weight: 2, arbitrary: remove },
   { weight: 2, arbitrary: increment },
   { weight: 2, arbitrary: append },
-  {
-    weight: 1,
-    arbitrary: fc.record({
-      type: fc.constant("touch" as const),
-      key,
-      ttlMs: fc.constantFrom(null, 1000),
-      condition,
-      fence,
-    }),
-  },
+  { weight: 1, arbitrary: touch },
   {
     weight: 3,
     arbitrary: fc.record({
@@ -226,6 +226,7 @@ const timeCommand: fc.Arbitrary<Command> = fc.oneof(
     idempotencyKey: fc.constantFrom("i1", "i2", "i3", "i4", "i5"),
   }),
   fc.record({ type: fc.constant("expire" as const), ...deadline }),
+  fc.record({ type: fc.constant("horizon" as const), lifeMs: fc.constantFrom(1500, 10 ** 6) }),
   fc.record({
     type: fc.constant("ttl_checkpoint" as const),
     remaining: fc.array(

@@ -3,8 +3,9 @@ import {
   type FeatureLevel,
   firstFeatureLevel,
   newestFeatureLevel,
+  predates,
 } from "../../cluster/feature-level.ts";
-import type { AppliedResult } from "../../cluster/multiraft/interfaces/state-machine.ts";
+import type { AppliedResult, DueScope } from "../../cluster/multiraft/interfaces/state-machine.ts";
 import type { Configuration, Entry, EntryType, LogIndex as Index } from "../../cluster/types.ts";
 import { LogIndex, NodeId, Revision, ShardId, Term } from "../../cluster/types.ts";
 import {
@@ -47,6 +48,7 @@ export interface HarnessOptions {
   readonly limits?: Partial<StateLimits>;
   readonly deadlines?: Partial<DeadlineOptions>;
   readonly historyBytes?: number;
+  readonly isStandby?: boolean;
 }
 
 /**
@@ -62,6 +64,7 @@ export class ShardHarness {
   #index: number;
   #unlogged: Entry[] = [];
   nowMs = 0;
+  #openedMs = 0;
   /** Feature level of the cluster map. */
   clusterLevel: FeatureLevel = firstFeatureLevel;
   readonly changes: { readonly index: Index; readonly events: readonly ChangeEvent[] }[] = [];
@@ -103,6 +106,7 @@ export class ShardHarness {
   expiredCount = 0;
 
   #newMachine(): KvStateMachine {
+    this.#openedMs = this.nowMs;
     return new KvStateMachine({
       database: this.database,
       store: this.#store,
@@ -111,14 +115,14 @@ export class ShardHarness {
       limits: { ...stateLimits, ...this.#options.limits },
       deadlines: {
         clock: () => this.nowMs,
-        checkpointIntervalMs: 60_000,
-        checkpointRecordsMax: 1000,
+        idleMs: 60_000,
         reofferMs: 3000,
         graceMs: 500,
         ...this.#options.deadlines,
       },
       historyBytes: () => this.#options.historyBytes ?? 1_000_000,
       clusterLevel: () => this.clusterLevel,
+      isStandby: () => this.#options.isStandby === true,
       onChanges: (index, events) => this.changes.push({ index, events }),
       onExpired: () => void (this.expiredCount += 1),
       onLockWakeup: (lock, owner) => this.wakeups.push(`${Buffer.from(lock)} ${owner}`),
@@ -135,8 +139,32 @@ export class ShardHarness {
 
   /** Applies several command envelopes as one entry. Returns their outcomes. */
   apply(envelopes: readonly CommandEnvelope[], floor = 0): readonly CommandOutcome[] {
-    const payload = encodeEntryPayload(Revision(floor), envelopes.map(encodeCommandEnvelope));
+    // A new shard need not pass through the old form of deadlines.
+    const isFirst = this.#index === 0 && !predates(envelopes[0]?.level ?? 1, "stamped_time");
+    const ms = Math.ceil(this.nowMs - this.#openedMs);
+    const time = isFirst ? { lifeMs: ms, delayMs: ms } : undefined;
+    const payload = this.payloadOf(envelopes.map(encodeCommandEnvelope), floor, time);
     return this.applyEntry(payload).map((result) => decodeOutcome(result.encode()));
+  }
+
+  /** Returns the payload that this shard would propose now, as the leader. */
+  payloadOf(
+    commands: readonly Uint8Array[],
+    floor = 0,
+    time = this.#machine.timeOfEntry(),
+  ): Uint8Array {
+    return encodeEntryPayload(Revision(floor), commands, undefined, time);
+  }
+
+  /** Tells the state machine that the entry of another leader has arrived. */
+  log(payload: Uint8Array): void {
+    this.#machine.logged([{ index: LogIndex(this.#index + 1), term, type: "command", payload }]);
+  }
+
+  /** Receives the entry of another leader, and applies it. */
+  follow(payload: Uint8Array): void {
+    this.log(payload);
+    this.applyEntry(payload);
   }
 
   /** Applies each command as one entry, and returns the result of the last command. */
@@ -150,16 +178,28 @@ export class ShardHarness {
   }
 
   /** Applies the commands that are due now, such as the expiry of keys. Returns these commands. */
-  runDue(limit = 1000): readonly Command[] {
-    const due = this.#machine.dueCommands(limit);
+  async runDue(limit = 1000): Promise<readonly Command[]> {
+    const due = await this.due(limit);
     this.applyDue(due);
     return due.map((bytes) => decodeCommandEnvelope(bytes).command);
+  }
+
+  /** Returns the commands of a tick, as if the leader had read the index without delay. */
+  async due(limit = 1000, scope: DueScope = "all"): Promise<readonly Uint8Array[]> {
+    const first = this.#machine.dueCommands(limit, term, scope);
+    await this.#machine.deadlinesRead();
+    const types = first.map((bytes) => decodeCommandEnvelope(bytes).command.type);
+    if (types.includes("expire") || (scope === "prompt" && this.#machine.hasBacklog)) {
+      return first;
+    }
+    const others = first.filter((_, at) => types[at] !== "horizon");
+    return [...others, ...this.#machine.dueCommands(limit - others.length, term, scope)];
   }
 
   /** Applies commands that `dueCommands` has returned, as one entry. */
   applyDue(due: readonly Uint8Array[]): void {
     if (due.length > 0) {
-      this.applyEntry(encodeEntryPayload(Revision(0), due));
+      this.applyEntry(this.payloadOf(due));
     }
   }
 
@@ -167,11 +207,11 @@ export class ShardHarness {
    * Advances the clock to `untilMs` and applies due commands every 100 ms, as a leader does.
    * Returns these commands.
    */
-  lead(untilMs: number): readonly Command[] {
-    const commands = [...this.runDue()];
+  async lead(untilMs: number): Promise<readonly Command[]> {
+    const commands = [...(await this.runDue())];
     while (this.nowMs < untilMs) {
       this.nowMs = Math.min(untilMs, this.nowMs + 100);
-      commands.push(...this.runDue());
+      commands.push(...(await this.runDue()));
     }
     return commands;
   }
@@ -218,7 +258,7 @@ export class ShardHarness {
     const [recovered] = await this.#store.recover();
     assert.equal(recovered?.verdict.type, "ok");
     this.#machine = this.#newMachine();
-    await this.#machine.deadlinesRestored();
+    await this.#machine.deadlinesRead();
     for (const entry of recovered.entries) {
       if (entry.index > this.#machine.appliedIndex) {
         this.#machine.apply(entry, configuration);
@@ -248,7 +288,7 @@ export class ShardHarness {
     to.machine.onDurable();
     to.#index = to.machine.appliedIndex;
     to.#unlogged = [];
-    await to.machine.deadlinesRestored();
+    await to.machine.deadlinesRead();
   }
 
   /**
@@ -275,6 +315,12 @@ export class ShardHarness {
     await iterator.close();
     return rows;
   }
+}
+
+/** Returns the kinds of the deadlines that some encoded commands end. */
+export function kindsOf(due: readonly Uint8Array[]): readonly string[] {
+  const commands = due.map((each) => decodeCommandEnvelope(each).command);
+  return commands.flatMap((command) => (command.type === "expire" ? [command.kind] : []));
 }
 
 export function hex(bytes: Uint8Array): string {

@@ -202,8 +202,10 @@ export class RestoreNeeds {
     if (record.type === "key" || record.type === "group") {
       const name = record.type === "key" ? record.key : record.name;
       largest.largest_key_bytes = Math.max(largest.largest_key_bytes, name.length);
-      times.ttl_count += Number(record.ttlMs !== null);
-      times.ttl_key_bytes += record.ttlMs === null ? 0 : name.length;
+    }
+    if (record.type === "group") {
+      times.ttl_count += 1;
+      times.ttl_key_bytes += record.name.length;
     }
     if (record.type === "key") {
       largest.largest_value_bytes = Math.max(largest.largest_value_bytes, record.value.length);

@@ -39,6 +39,11 @@ export interface StateMachine<
    * type `command` contain commands.
    */
   apply(entry: Entry, configuration: Configuration): readonly AppliedResult[];
+  /**
+   * Called with the entries of other leaders when they are added to the log, and so before this
+   * replica can lead. They may never be committed. Changes no state.
+   */
+  logged?(entries: readonly Entry[]): void;
   /** Describes the command for which `apply` has just thrown. Null if it threw between commands. */
   failedCommand?(): FailedCommand | null;
   /**
@@ -72,6 +77,8 @@ export interface StateMachine<
     scope?: DueScope,
     onException?: (thrown: unknown) => void,
   ): readonly Uint8Array[];
+  /** Returns a command that a leader should propose before its node stops, or null. */
+  lastCommand?(): Uint8Array | null;
   /** Whether `dueCommands` has left commands that it returns only with the scope `all`. */
   readonly hasBacklog?: boolean;
   /** Returns a consistent view of the durable state. The caller must close it. */

@@ -278,6 +278,9 @@ export class Replica {
     const ready = this.raft.ready(mayWrite, Math.min(applyMax, entriesMax, busyMax));
     if (ready.write !== null) {
       this.#write = ready.write;
+      if (!this.raft.isLeader) {
+        this.machine.logged?.(ready.write.entries);
+      }
     }
     this.#queueCommitted(ready);
     if (this.machine.isBusy === true && this.raft.isLeader) {

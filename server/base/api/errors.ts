@@ -179,6 +179,12 @@ export function noSuchKey(shard: ShardId): ServiceError {
   return new ServiceError(code, message, options);
 }
 
+/** Returns the error for something that needs the next feature level. */
+export function upgradePending(what: string): ServiceError {
+  const detail = `${what} works when all nodes run the new release; nothing was done`;
+  return new ServiceError("upgrade_pending", detail, { retryAfterMs: 1000 });
+}
+
 function refusal(status: number, title: string, retryable?: "retryable"): ErrorDefinition {
   return { status, title, retryable: retryable !== undefined, applied: "no" };
 }

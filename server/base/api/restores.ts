@@ -90,7 +90,7 @@ export interface ContentsPage {
 /** The space that one copy of a backup needs. */
 export interface RestoreSize {
   readonly diskBytes: number;
-  /** Number of TTL groups and of keys with their own time to live, and the size of their names. */
+  /** Number of TTL groups, and the size of their names. */
   readonly deadlines: number;
   readonly deadlineKeyBytes: number;
 }

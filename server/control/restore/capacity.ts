@@ -10,18 +10,18 @@ const otherwise = "Nothing was changed. If this estimate is too high, add --skip
 
 /** Asks the nodes for their free space, and applies `checkCapacity`. */
 export async function checkCapacityOf(core: NodeCore, size: RestoreSize): Promise<void> {
-  checkCapacity(size, core.router.table, await core.loads.all(), core.replicas.keyDeadlineBytesMax);
+  checkCapacity(size, core.router.table, await core.loads.all(), core.env.config.deadlineBytesMax);
 }
 
 /**
- * Throws if a node lacks the disk space, or the memory for deadlines, for its part of a backup.
+ * Throws if a node lacks the disk space, or the memory for TTL groups, for its part of a backup.
  * Assumes that the keys spread evenly over the ring. Skips the disk of a node that does not answer.
  */
 export function checkCapacity(
   size: RestoreSize,
   table: RoutingTable,
   loads: LoadByNode,
-  keyDeadlineBytesMax: number,
+  deadlineBytesMax: number,
 ): void {
   const allDeadlineBytes = size.deadlines * deadlineBytes + size.deadlineKeyBytes;
   const shares = sharesOf(table);
@@ -32,8 +32,8 @@ export function checkCapacity(
     }
   }
   for (const [node, share] of shares) {
-    if (share * allDeadlineBytes > keyDeadlineBytesMax) {
-      const lack = `node ${node} needs about ${inMiB(share * allDeadlineBytes)} of memory for the times to live in this backup, and may use ${inMiB(keyDeadlineBytesMax)}`;
+    if (share * allDeadlineBytes > deadlineBytesMax) {
+      const lack = `node ${node} needs about ${inMiB(share * allDeadlineBytes)} of memory for the TTL groups in this backup, and may use ${inMiB(deadlineBytesMax)}`;
       const remedy = "start the nodes with a higher --memory-budget";
       throw clusterRefuses(`${lack}: ${remedy}. ${otherwise}`);
     }

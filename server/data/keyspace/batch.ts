@@ -1,5 +1,6 @@
 import type { ShardId } from "../../../cluster/types.ts";
 import type { Fence, IdempotencyKey } from "../../../storage/commands/commands.ts";
+import { recordIn } from "../../../storage/commands/outcome-codec.ts";
 import type { LiveRecord } from "../../../storage/commands/queries.ts";
 import { authorize } from "../../base/access/authorize.ts";
 import { noSuchKey, ServiceError, errorForClient } from "../../base/api/errors.ts";
@@ -44,7 +45,7 @@ export type BatchResult = { readonly operation: Operation } & (
   | {
       readonly type: "written";
       readonly result: SuccessOf<Write["type"]>;
-      /** Whether the previous record must be left out, because it is too large. */
+      /** Whether the record in the result must be left out, because it is too large. */
       readonly isAbridged: boolean;
     }
 );
@@ -161,8 +162,7 @@ export class Batch {
     try {
       const served = this.#call.saw(servedOf(answer));
       const { result, isAbridged } = successOf(operation.type, served).value;
-      const previous = result.type === "update" ? null : result.previous;
-      const fits = !isAbridged && this.#takes(previous?.value.length ?? 0);
+      const fits = !isAbridged && this.#takes(recordIn(result)?.value.length ?? 0);
       return { type: "written", operation, result, isAbridged: !fits };
     } catch (error) {
       return { type: "failed", operation, error: errorForClient(error) };

@@ -1,3 +1,4 @@
+import { hasFeature } from "../../../cluster/feature-level.ts";
 import type { ShardId } from "../../../cluster/types.ts";
 import { fencesOf } from "../../../storage/commands/command-table.ts";
 import type {
@@ -10,6 +11,7 @@ import { isRestoring } from "../../../storage/commands/restore-commands.ts";
 import { authorize, authorizeWatch } from "../../base/access/authorize.ts";
 import { concealed } from "../../base/access/concealment.ts";
 import { targetsOf, targetsOfWatch } from "../../base/access/operation-keys.ts";
+import { upgradePending } from "../../base/api/errors.ts";
 import { keyOfUser } from "../../base/api/principal.ts";
 import type {
   Consistency,
@@ -40,7 +42,8 @@ export type CoordinatedRun = (
 export interface GatekeeperOptions extends BulkPaceOptions, ReadinessOptions, RightsCheckerOptions {
   /** The pace that the keyspace shares with the node's own work. By default, it has its own. */
   readonly bulk?: BulkPace;
-  readonly router: ShardMap & Pick<Router, "hasTable" | "execute" | "query" | "queryShard">;
+  readonly router: ShardMap &
+    Pick<Router, "hasTable" | "featureLevel" | "execute" | "query" | "queryShard">;
   /**
    * Returns the function that runs a command over several shards, or null if the command goes to
    * the log of one shard. Throws if the command cannot run.
@@ -133,6 +136,9 @@ export class Gatekeeper {
     context: RequestContext,
     idempotency: IdempotencyKey | null,
   ): Promise<Served<CommandOutcome>> {
+    if (isSliding(command) && !hasFeature(this.#options.router.featureLevel, "sliding_expiry")) {
+      throw upgradePending("a touch that returns its key, or is part of a transaction,");
+    }
     const route =
       this.#options.coordinate(command, idempotency !== null) ?? routingKeyOf(this.map, command);
     return this.checker.run(ruleOf(command), context, (present) => {
@@ -261,6 +267,12 @@ export class Gatekeeper {
       this.#options.watches.watch({ ...request, signal: AbortSignal.any([request.signal, lost]) }),
     );
   }
+}
+
+function isSliding(command: Command): boolean {
+  return command.type === "transaction"
+    ? [...command.success, ...command.failure].some(({ type }) => type === "touch")
+    : command.type === "touch" && command.wantRecord === true;
 }
 
 function ruleOf(operation: Command | Query): OperationRule {

@@ -17,6 +17,7 @@ import { changesData, mayGrow, readsData } from "../../../storage/commands/comma
 import { encodeEntryPayload } from "../../../storage/commands/entry-payload.ts";
 import type { CommandEnvelope } from "../../../storage/commands/commands.ts";
 import { hasRecords, type RestoreMark } from "../../../storage/commands/restore-commands.ts";
+import type { ClockTime } from "../../../storage/commands/time-commands.ts";
 import type { KeyLock } from "../../../storage/transactions/key-locks.ts";
 import { KvStateMachine } from "../../../storage/machine/kv-state-machine.ts";
 import { DatabaseLogStore, type TurnMarker } from "../../../storage/log/database-log-store.ts";
@@ -80,7 +81,7 @@ interface LocalReplicasOptions
  */
 const journalPerRetainedLog = 6;
 
-/** Part of `deadlineBytesMax` that keys may fill. The rest is for locks, claims and TTL groups. */
+/** Part of `deadlineBytesMax` that keys may fill before `stamped_time` moves them to disk. */
 const keyDeadlineShare = 0.9;
 
 /** The Raft groups of a node with their state machines, storage and transport. */
@@ -128,7 +129,7 @@ export class LocalReplicas implements NodeReplicas {
       openStateMachine: (shard) => this.#withKnownRows(shard, this.#open(shard)),
       transport,
       encodePayload: (floor, commands, shard) =>
-        encodeEntryPayload(floor, commands, this.stamps.of(shard)),
+        encodeEntryPayload(floor, commands, this.stamps.of(shard), this.#timeOf(shard)),
       clock,
       schedule,
       inBackground: options.inBackground,
@@ -144,6 +145,11 @@ export class LocalReplicas implements NodeReplicas {
       refusesWrites: (shard) => this.refusesWrites(shard),
       events,
     });
+  }
+
+  #timeOf(shard: ShardId): ClockTime | undefined {
+    const machine = this.multiRaft.replica(shard)?.machine;
+    return machine instanceof KvStateMachine ? machine.timeOfEntry() : undefined;
   }
 
   #isAwaited(shard: ShardId): boolean {
@@ -260,10 +266,6 @@ export class LocalReplicas implements NodeReplicas {
     }
   }
 
-  get keyDeadlineBytesMax(): number {
-    return keyDeadlineShare * this.#options.config.deadlineBytesMax;
-  }
-
   /** The state of the meta shard, or null if this node has never had a replica of it. */
   get metaMachine(): MetaStateMachine | null {
     return this.#meta;
@@ -362,8 +364,7 @@ export class LocalReplicas implements NodeReplicas {
       deadlines: {
         clock,
         wallClock: this.#options.wallClock,
-        checkpointIntervalMs: 10_000,
-        checkpointRecordsMax: 1024,
+        idleMs: 10_000,
         reofferMs: 2000,
         graceMs: 500,
       },

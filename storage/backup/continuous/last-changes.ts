@@ -332,8 +332,9 @@ export class LastChanges {
     }
     const { value, contentType, version, createRevision, modRevision, large } = record;
     const ttlMs = record.ttlMs === groupTtlMs ? null : record.ttlMs;
-    // A write that has kept the time to live counts as a renewal, so no key expires early.
-    const remainingMs = ttlMs && this.timeLeft({ ttlMs, remainingMs: ttlMs }, atMs).remainingMs;
+    // Without the remaining time, a write counts as a renewal, so no key expires early.
+    const remainingMs =
+      ttlMs && this.timeLeft({ ttlMs, remainingMs: record.expiresInMs ?? ttlMs }, atMs).remainingMs;
     const job = this.jobAt(record, atMs);
     const rest = {
       version,

@@ -5,7 +5,7 @@ import type { CommitDecision } from "../../commands/transaction-commands.ts";
 import { latin1Of } from "../../disk/key-ranges.ts";
 import type { FrozenShard } from "../../machine/frozen-shard.ts";
 import { planDecided } from "../../machine/keys/branch-plan.ts";
-import { decodeStoredRecord, type StoredRecord } from "../../machine/keys/key-table.ts";
+import { decodeStoredRecord, type StoredRecord } from "../../machine/keys/key-record.ts";
 import { type BranchOperation, withHolders } from "../../machine/locks/claims.ts";
 import { type ClaimState, decodeStoredLock } from "../../machine/locks/lock-row.ts";
 import { stateTable } from "../../state/state-tables.ts";

@@ -4,15 +4,16 @@ import { withManifest } from "../../commands/large-manifest.ts";
 import { StoreFailure } from "../../disk/failure.ts";
 import { latin1Of } from "../../disk/key-ranges.ts";
 import { remainingAt } from "../../machine/deadlines/expiry-clock.ts";
+import { decodeKeyDeadline } from "../../machine/deadlines/old-rows.ts";
 import type { FrozenShard } from "../../machine/frozen-shard.ts";
 import { recordAfterAll } from "../../machine/keys/branch-plan.ts";
 import {
-  decodeKeyDeadline,
   decodeStoredRecord,
   groupOf,
   hasOwnDeadline,
   type StoredRecord,
-} from "../../machine/keys/key-table.ts";
+} from "../../machine/keys/key-record.ts";
+import { restOf } from "../../machine/keys/key-table.ts";
 import { decodeStoredGroup } from "../../machine/keys/ttl-groups.ts";
 import type { IntactRows } from "../../state/intact-rows.ts";
 import type { StateRow } from "../../state/state-scan.ts";
@@ -68,28 +69,38 @@ export class KeyRecords {
     const name = latin1Of(key);
     this.#groupNames.set(id, name);
     this.#groupIds.set(name, id);
-    return { type: "group", name: key, ttlMs, remainingMs: remainingAt(time, this.#shard.clockMs) };
+    return {
+      type: "group",
+      name: key,
+      ttlMs,
+      remainingMs: remainingAt(time, this.#shard.time.lifeMs),
+    };
   }
 
   async *#keys(writes: DecidedWrites): AsyncGenerator<BackupRecord[]> {
     const intact = this.#intact;
-    const deadlines = new DeadlineCursor(intact.of(stateTable.deadlines), this.#shard.clockMs);
-    const delays = new DeadlineCursor(intact.of(stateTable.delays), this.#shard.clockMs);
+    const { time, isOverdue } = this.#shard;
+    const deadlines = new DeadlineCursor(intact.of(stateTable.deadlines), time.lifeMs);
+    const delays = new DeadlineCursor(intact.of(stateTable.delays), time.lifeMs);
     for await (const rows of intact.of(stateTable.keys, this.#isOwn)) {
       const records: BackupRecord[] = [];
       for (const { key, body } of rows) {
         this.#addNewKeys(records, writes, key);
         const stored = decodeStoredRecord(body);
-        const hasDeadline = hasOwnDeadline(stored);
-        const hasDelay = Boolean(stored.job?.delayMs);
+        const { dueMs, delay } = stored;
+        if (dueMs !== null && isOverdue(key, dueMs)) {
+          continue;
+        }
+        const hasDeadline = dueMs === null && hasOwnDeadline(stored);
+        const hasDelay = delay === null && Boolean(stored.job?.delayMs);
         while (hasDeadline && !deadlines.reaches(key)) {
           await deadlines.readMore();
         }
         while (hasDelay && !delays.reaches(key)) {
           await delays.readMore();
         }
-        const remainingMs = hasDeadline ? deadlines.restOf(key) : null;
-        const delayMs = hasDelay ? delays.restOf(key) : null;
+        const remainingMs = dueMs === null ? deadlines.restOf(key) : restOf(dueMs, time.lifeMs);
+        const delayMs = delay === null ? delays.restOf(key) : restOf(delay.dueMs, time.delayMs);
         const decided = writes.take(key);
         const record = decided === undefined ? stored : this.#recordAfter(stored, decided);
         this.#add(records, key, record, {
@@ -166,7 +177,7 @@ export class KeyRecords {
   }
 }
 
-/** Reads a table of deadlines or delays along with the keys. */
+/** Reads a table of `OldRows` along with the keys. */
 class DeadlineCursor {
   readonly #batches: AsyncIterator<readonly StateRow[], void>;
   readonly #clockMs: number;
@@ -189,7 +200,7 @@ class DeadlineCursor {
     return this.#isDone;
   }
 
-  /** Returns the time that a key has left, or null if it has no row. Call after `reaches`. */
+  /** Returns the time that a key has left, or null unless `reaches` has found its row. */
   restOf(key: Uint8Array): number | null {
     const row = this.#rows[this.#at];
     return row !== undefined && Buffer.compare(row.key, key) === 0

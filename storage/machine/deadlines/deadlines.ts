@@ -1,14 +1,10 @@
 import type { DueScope } from "../../../cluster/multiraft/interfaces/state-machine.ts";
-import { ruleChanges } from "../../../cluster/feature-level.ts";
 import type { Revision } from "../../../cluster/types.ts";
 import { encodeOwnCommand } from "../../commands/command-codec.ts";
 import type { DeadlineKind } from "../../commands/description.ts";
-import type { Checkpoint } from "../../commands/time-commands.ts";
 import { latin1Of } from "../../disk/key-ranges.ts";
-import { ExpiryClock, type StoredTime } from "./expiry-clock.ts";
-import type { StateStore } from "../../state/state-store.ts";
 import { DeadlineHeap, type HeapItem } from "../../state/deadline-heap.ts";
-import type { ShardFeatures } from "../../state/shard-features.ts";
+import type { ExpiryClock, StoredTime } from "./expiry-clock.ts";
 
 /**
  * Identifies a deadline. `key` is the user's key or the name of the lock. `owner` is the holder or
@@ -26,12 +22,8 @@ export interface DeadlineOptions {
   readonly clock: () => number;
   /** Returns the time of day, for delays that end at one. The default is `Date.now`. */
   readonly wallClock?: () => number;
-  /**
-   * Time between two advances of the expiry clock, and maximum time until a record's checkpoint. A
-   * record with a short time to live gets one after each quarter of it, but at most once a second.
-   */
-  readonly checkpointIntervalMs: number;
-  readonly checkpointRecordsMax: number;
+  /** Maximum time between two log entries of a shard that has deadlines. */
+  readonly idleMs: number;
   /** Time after which an expiration is proposed again if it was not applied. */
   readonly reofferMs: number;
   /**
@@ -42,28 +34,35 @@ export interface DeadlineOptions {
 }
 
 /**
- * A shard can have millions of keys that expire, so this object is small: keys are strings, and
- * times are whole milliseconds.
+ * The clocks that a deadline can follow: the two times of the expiry clock, the time of day, and
+ * the replica's monotonic clock. Only records from before `stamped_time` follow the last.
  */
-interface Deadline extends HeapItem {
+const clockNames = ["life", "delay", "wall", "own"] as const;
+
+/** The name of such a clock. */
+export type ClockName = (typeof clockNames)[number];
+
+/** A deadline in memory. Keys are strings, and times are whole milliseconds, to keep it small. */
+export interface Deadline extends HeapItem {
   readonly kind: DeadlineKind;
   /** The key of the id, with one character per byte. */
   readonly name: string;
   readonly owner: string;
-  revision: Revision;
-  ttlMs: number;
-  /** Time at which the record expires. Like `wakeMs`, it refers to the clock of its heap. */
-  atMs: number;
+  readonly revision: Revision;
+  readonly ttlMs: number;
+  readonly clock: ClockName;
+  /** Time at which the record expires. Like `wakeMs`, it refers to `clock`. */
+  readonly atMs: number;
+  /** Whether it is only the copy of a row of the index, which the leader has read ahead. */
+  readonly isIndexed: boolean;
 }
 
 /** The deadlines of some kinds. They never wait behind those of other kinds. */
 class KindHeaps {
-  /** The deadlines in monotonic time. */
-  readonly plain = new DeadlineHeap<Deadline>();
-  /** The deadlines in the time of the expiry clock. They wake only to expire. */
-  readonly onClock = new DeadlineHeap<Deadline>();
-  /** The delays that end at a time of day. They wake only to end. */
-  readonly onWall = new DeadlineHeap<Deadline>();
+  readonly life = new DeadlineHeap<Deadline>();
+  readonly delay = new DeadlineHeap<Deadline>();
+  readonly wall = new DeadlineHeap<Deadline>();
+  readonly own = new DeadlineHeap<Deadline>();
   /** Number of records that may expire in one tick without being bulk work. */
   readonly promptWrites: number;
   /** Whether more than `promptWrites` have been due, and some of them still are. */
@@ -84,75 +83,55 @@ class KindHeaps {
  * replica counts as a new leader.
  */
 const leadGapMs = 1500;
-const checkpointStepMinMs = 1000;
 /** Maximum number of deadlines in one call of `due`, which blocks the event loop. */
 const wakesMax = 16_384;
 /** Maximum size of the records that the expirations of one call of `due` change. */
-const dueBytesMax = 4 * 1024 * 1024;
-/** The same for their number, with checkpoints. The keys of the last TTL group may exceed it. */
+export const dueBytesMax: number = 4 * 1024 * 1024;
+/** The same for their number. The keys of the last TTL group may exceed it. */
 const dueWritesMax = 128;
 /** Limit of `KindHeaps.added`. It also grows on a replica that no longer leads. */
 const addedMax = 1024;
-/** Delay after which a checkpoint is skipped, so that a backlog of them holds up no expiration. */
-const overdueMs = 1000;
 /** Estimated cost of deleting a key in bytes, in addition to the size of its value. */
 export const deletionBytes = 1024;
-/** Rate at which checkpoints may rewrite rows of locks and groups, and the size of a burst. */
-const checkpointBytesPerMs = 256;
-const checkpointBytesMax = 1024 * 1024;
-/**
- * A record whose checkpoint the rate limit has skipped is tried earlier next time, so that it is
- * not always the same records that are skipped.
- */
-const skippedStepShare = 0.8;
-
-/** Number of checkpoints that a long delay gets on a standby. */
-const standbyCheckpoints = 100;
-
-/** Time for which a checkpoint waits while another command of the expiry clock is under way. */
-const clockBusyMs = 200;
-
 /** Time after which the deadline of a moving record is looked at again. */
 const movingWaitMs = 1000;
 
+/** The reading of each clock at one moment. */
+export type Readings = Readonly<Record<ClockName, number>>;
+
 /** The commands that one call of `due` collects, and the work that it may still cause. */
 interface Round {
-  readonly scope: DueScope;
-  readonly nowMs: number;
-  readonly wallOffsetMs: number;
+  readonly now: Readings;
   readonly costs: DeadlineCosts;
-  /** Returns how many more commands the round may take. */
-  readonly commandsLeft: () => number;
   /** The unused share of the kind of deadline that is being served. */
   readonly left: { commands: number; wakes: number; bytes: number; writes: number };
   readonly expirations: Uint8Array[];
-  readonly plain: Checkpoint[];
-  /** The records that begin to follow the expiry clock. Null if the clock takes no command now. */
-  readonly onClock: Checkpoint[] | null;
 }
 
-/** Returns the size of the records that a command for a deadline changes, or null if damaged. */
+/** Says what a command for a deadline would do. */
 export interface DeadlineCosts {
-  readonly expiration: (of: DeadlineId) => number | null;
-  readonly checkpoint: (of: DeadlineId) => number | null;
+  /** Returns the size of the records that it changes, or null if they cannot be read. */
+  readonly bytesOf: (of: DeadlineId) => number | null;
   /** Returns whether a record is moving between shards, so that no command can change it now. */
   readonly isMoving?: ((name: Uint8Array) => boolean) | undefined;
-  /** Gets an exception about one record, which is tried again later. Without it, `due` throws. */
-  readonly onException?: ((thrown: unknown) => void) | undefined;
+}
+
+/** Is told of the deadlines in memory that are not copies of the index. */
+export interface DeadlineObserver {
+  added(deadline: Deadline): void;
+  removed(deadline: Deadline): void;
 }
 
 /**
- * The deadlines of all records of a shard that can expire. They are not part of the state: each
- * replica measures time by its own monotonic clock, from the moment when it applies a command. Only
- * the leader proposes expirations.
- *
- * Nothing expires early. After a restart, a deadline starts again with the remaining time of the
- * last checkpoint, or follows the expiry clock. See "Time to live" in README.md.
+ * The deadlines that a replica has in memory: those of all locks and TTL groups, and on the leader
+ * the next ones of keys and delays. Only the leader proposes expirations; see README.md.
  */
 export class Deadlines {
-  readonly expiryClock: ExpiryClock;
+  /** Estimated memory of the copies of the index, for each of its clocks. */
+  readonly indexedBytes: Record<ClockName, number> = { life: 0, delay: 0, wall: 0, own: 0 };
   readonly #options: DeadlineOptions;
-  readonly #features: ShardFeatures;
+  readonly #expiryClock: ExpiryClock;
+  readonly #observer: DeadlineObserver;
   readonly #keys = new Map<string, Deadline>();
   /** The deadlines of delays, locks and TTL groups. */
   readonly #others = new Map<string, Deadline>();
@@ -163,24 +142,27 @@ export class Deadlines {
     key: new KindHeaps(16),
   };
   readonly #inOrder = Object.values(this.#heaps);
-  /** The delays that still lack their checkpoint in the present round of a standby. */
-  #unrecorded: Iterator<Deadline, undefined> | null = null;
-  #recordedMs = -Infinity;
+  #size = 0;
   #bytes = 0;
   #groups = 0;
-  /** Bytes that checkpoints of locks and groups may rewrite now. Negative after a large row. */
-  #checkpointBytes = 0;
   #askedMs = -Infinity;
+  #leadsSinceMs = -Infinity;
   #graceEndMs = -Infinity;
 
-  constructor(options: DeadlineOptions, store: StateStore, features: ShardFeatures) {
+  constructor(options: DeadlineOptions, expiryClock: ExpiryClock, observer: DeadlineObserver) {
+    this.#observer = observer;
     this.#options = options;
-    this.#features = features;
-    this.expiryClock = new ExpiryClock(store, options.clock);
+    this.#expiryClock = expiryClock;
   }
 
+  /** Number of deadlines, without the copies of the index. */
   get size(): number {
-    return this.#keys.size + this.#others.size;
+    return this.#size;
+  }
+
+  /** Estimated memory of those deadlines. */
+  get bytes(): number {
+    return this.#bytes;
   }
 
   /** Whether `due` has left deadlines that it returns only with the scope `all`. */
@@ -188,9 +170,9 @@ export class Deadlines {
     return this.#inOrder.some((heaps) => heaps.hasBacklog);
   }
 
-  /** Estimated memory of all deadlines. */
-  get bytes(): number {
-    return this.#bytes;
+  /** Whether some of these are the deadlines of keys. */
+  get hasBacklogOfKeys(): boolean {
+    return this.#heaps.key.hasBacklog;
   }
 
   get hasGroups(): boolean {
@@ -201,13 +183,30 @@ export class Deadlines {
     return this.#find(of) !== undefined;
   }
 
-  /** Starts the time to live now, even if there is a deadline already; see `StoredTime.atMs`. */
-  set(of: DeadlineId, ttlMs: number, revision: Revision, atMs?: number): void {
-    const size = this.size;
-    this.#put(of, ttlMs, { remainingMs: ttlMs, clockMs: null, atMs }, revision);
-    const heaps = this.#heapsOf(of);
+  /**
+   * Starts a time with the present log entry, even if there is a deadline already. Returns what the
+   * record must store. For `atMs`, see `StoredTime`.
+   */
+  start(
+    of: DeadlineId,
+    revision: Revision,
+    ttlMs: number,
+    remainingMs: number = ttlMs,
+    atMs?: number,
+  ): StoredTime {
+    const time = { remainingMs, clockMs: this.#expiryClock.entry?.lifeMs ?? null };
+    if (!this.has(of)) {
+      this.countNew(of.kind);
+    }
+    this.#put(of, ttlMs, atMs === undefined ? time : { ...time, atMs }, revision);
+    return time;
+  }
+
+  /** Must be called for each record that gets a deadline, and had none. */
+  countNew(kind: DeadlineKind): void {
+    const heaps = this.#heapsOf(kind);
     if (heaps.hasBacklog) {
-      heaps.added = Math.min(addedMax, heaps.added + this.size - size);
+      heaps.added = Math.min(addedMax, heaps.added + 1);
     }
   }
 
@@ -216,18 +215,23 @@ export class Deadlines {
    * already, because the existing deadline is newer.
    */
   restore(of: DeadlineId, ttlMs: number, time: StoredTime, revision: Revision): void {
-    if (this.#find(of) === undefined) {
+    if (!this.has(of)) {
       this.#put(of, ttlMs, time, revision);
     }
   }
 
+  /** Copies a row of the index. An equal copy stays, because its expiration may be under way. */
+  copy(of: DeadlineId, clock: ClockName, atMs: number, revision: Revision): void {
+    const known = this.#find(of);
+    if (known?.isIndexed !== true || known.revision !== revision || known.atMs !== atMs) {
+      this.#replace(of, { revision, ttlMs: 0, clock, atMs, isIndexed: true });
+    }
+  }
+
   remove(of: DeadlineId): void {
-    const deadline = this.#find(of);
+    const deadline = this.#mapOf(of.kind).size === 0 ? undefined : this.#find(of);
     if (deadline !== undefined) {
-      this.#mapOf(deadline.kind).delete(idOf(deadline));
-      this.#heapOf(deadline).remove(deadline);
-      this.#bytes -= memoryOf(deadline);
-      this.#groups -= Number(of.kind === "group");
+      this.#drop(deadline);
     }
   }
 
@@ -241,28 +245,38 @@ export class Deadlines {
     }
   }
 
+  /** Like `removeStale`, but a copy of the index stays. */
+  removeUnindexed(of: DeadlineId, revision: Revision): void {
+    if (this.#find(of)?.isIndexed === false) {
+      this.removeStale(of, revision);
+    }
+  }
+
+  /** Removes the deadlines that `isMeant` accepts. */
+  removeAll(isMeant: (deadline: Deadline) => boolean): void {
+    for (const deadlines of [this.#keys, this.#others]) {
+      deadlines.forEach((deadline) => isMeant(deadline) && this.#drop(deadline));
+    }
+  }
+
   /**
    * Applies the time that a checkpoint has written to a row. Unless the record now follows the
    * expiry clock, its deadline can only become earlier.
    */
   checkpoint(of: DeadlineId, ttlMs: number, time: StoredTime, revision: Revision): void {
-    const deadline = this.#find(of);
-    if (time.clockMs !== null) {
-      // The deadline may not have been read from disk yet, and no further checkpoint will follow.
-      this.#put(of, deadline?.ttlMs ?? ttlMs, time, revision);
-      return;
-    }
-    const atMs = Math.ceil(this.#options.clock() + time.remainingMs);
-    if (deadline !== undefined && atMs < deadline.atMs) {
-      deadline.atMs = atMs;
-      this.#heapsOf(deadline).plain.move(deadline, this.#wakeMs(deadline));
+    const known = this.#find(of);
+    const isEarlier =
+      known?.clock === "own" && this.#options.clock() + time.remainingMs < known.atMs;
+    // The deadline may not have been read from disk yet, and no further checkpoint will follow.
+    if (time.clockMs !== null || isEarlier) {
+      this.#put(of, known?.ttlMs ?? ttlMs, time, revision);
     }
   }
 
   /** Returns the remaining milliseconds, at least 0, or null if this replica has no deadline. */
   remainingMs(of: DeadlineId): number | null {
     const deadline = this.#find(of);
-    return deadline === undefined ? null : this.#remaining(deadline, this.#options.clock());
+    return deadline === undefined ? null : remainingOf(deadline, this.readings());
   }
 
   /** Returns the whole time to live, or null if this replica has no such deadline. */
@@ -270,73 +284,50 @@ export class Deadlines {
     return this.#find(of)?.ttlMs ?? null;
   }
 
-  /** Removes all deadlines. With `keepsDelays`, the delays that run in monotonic time go on. */
-  clear(keepsDelays = false): void {
-    const kept = [...(keepsDelays ? this.#others.values() : [])].filter((each) =>
-      this.#heaps.delay.plain.has(each),
-    );
-    this.#keys.clear();
-    this.#others.clear();
-    for (const { plain, onClock, onWall } of this.#inOrder) {
-      [plain, onClock, onWall].forEach((heap) => heap.clear());
+  /** Reads all clocks. */
+  readings(): Readings {
+    const { clock, wallClock = Date.now } = this.#options;
+    const own = clock();
+    const { lifeMs: life, delayMs: delay } = this.#expiryClock.reading(own);
+    return { life, delay, wall: wallClock(), own };
+  }
+
+  /** Reads one clock. */
+  read(name: ClockName): number {
+    return name === "life" ? this.#expiryClock.reading().lifeMs : this.readings()[name];
+  }
+
+  /** Must be called whenever the leader looks for due commands. Returns for how long it has led. */
+  lead(nowMs: number): number {
+    if (nowMs - this.#askedMs > leadGapMs) {
+      this.#leadsSinceMs = nowMs;
+      this.beginGrace();
     }
-    this.expiryClock.reload();
-    this.#bytes = 0;
-    this.#groups = 0;
-    for (const each of kept) {
-      const time = { remainingMs: this.#remaining(each, this.#options.clock()), clockMs: null };
-      this.#put(publicId(each), each.ttlMs, time, each.revision);
-    }
+    this.#askedMs = nowMs;
+    return nowMs - this.#leadsSinceMs;
+  }
+
+  /** Lets nothing expire for a moment, because clients could not renew some records. */
+  beginGrace(): void {
+    this.#graceEndMs = this.#options.clock() + this.#options.graceMs;
+  }
+
+  /** Returns the rest of that moment, or 0. */
+  graceMs(now: Readings): number {
+    return Math.max(0, this.#graceEndMs - now.own);
   }
 
   /**
-   * Returns the encoded commands that the leader should propose now: expirations, checkpoints and
-   * the expiry clock. Returns at most `limit` commands, and fewer if they change large records.
+   * Returns the encoded expirations that the leader should propose now: at most `limit`, and fewer
+   * if they change large records. Each kind that waits gets an equal share. The kinds with a
+   * backlog come last, so they also get the commands that the others have not needed.
    */
-  due(limit: number, costs: DeadlineCosts, scope: DueScope = "all"): readonly Uint8Array[] {
-    const { clock, reofferMs, checkpointIntervalMs } = this.#options;
-    const { expiryClock } = this;
-    const nowMs = clock();
-    this.#beginRound(nowMs);
-    const mayAdvance = limit > 0 && expiryClock.mayOffer(nowMs, reofferMs);
-    const isClockDue =
-      mayAdvance &&
-      expiryClock.lagMs(nowMs) >= checkpointIntervalMs &&
-      this.#inOrder.some((heaps) => heaps.onClock.size > 0);
-    const advances = (): boolean => isClockDue || (onClock?.length ?? 0) > 0;
-    const round: Round = {
-      scope,
-      nowMs,
-      wallOffsetMs: this.#wallOffsetMs(nowMs),
-      costs,
-      commandsLeft: () => limit - commands.length - Number(plain.length > 0) - Number(advances()),
-      left: { commands: 0, wakes: 0, bytes: 0, writes: 0 },
-      expirations: [],
-      plain: [],
-      onClock: mayAdvance ? [] : null,
-    };
-    const { expirations: commands, plain, onClock } = round;
-    this.#divide(round, Math.max(limit, dueWritesMax));
-    if (plain.length > 0) {
-      commands.push(encodeOwnCommand({ type: "ttl_checkpoint", remaining: plain }));
-    }
-    if (advances()) {
-      commands.push(
-        encodeOwnCommand(expiryClock.offer(nowMs, onClock ?? []), ruleChanges.expiry_clock),
-      );
-    }
-    return commands;
-  }
-
-  /**
-   * Gives each kind that waits an equal share of a round. The kinds with a backlog come last, so
-   * they also get the commands that the others have not needed.
-   */
-  #divide(round: Round, pieceWrites: number): void {
-    const { scope, nowMs, wallOffsetMs, left } = round;
+  due(limit: number, costs: DeadlineCosts, scope: DueScope, now: Readings): readonly Uint8Array[] {
+    const left = { commands: 0, wakes: 0, bytes: 0, writes: 0 };
+    const round: Round = { now, costs, left, expirations: [] };
     const waiting: KindHeaps[] = [];
     for (const heaps of this.#inOrder) {
-      if (this.#firstAwake(heaps, nowMs, wallOffsetMs) === undefined) {
+      if (firstAwake(heaps, now) === undefined) {
         heaps.hasBacklog = false;
         heaps.added = 0;
       } else if (scope === "all" || !heaps.hasBacklog || heaps.added > 0) {
@@ -346,259 +337,140 @@ export class Deadlines {
     waiting.sort((a, b) => Number(a.hasBacklog) - Number(b.hasBacklog));
     for (const [at, heaps] of waiting.entries()) {
       const tickWrites = heaps.hasBacklog ? heaps.added : heaps.promptWrites;
-      left.commands = Math.ceil(round.commandsLeft() / (waiting.length - at));
+      left.commands = Math.ceil((limit - round.expirations.length) / (waiting.length - at));
       left.wakes = wakesMax / waiting.length;
       left.bytes = dueBytesMax / waiting.length;
-      left.writes = scope === "all" ? pieceWrites / waiting.length : tickWrites;
+      left.writes = scope === "all" ? Math.max(limit, dueWritesMax) / waiting.length : tickWrites;
       this.#wake(heaps, round);
       if (scope === "prompt") {
         heaps.added = heaps.hasBacklog ? Math.min(heaps.added, Math.max(0, left.writes)) : 0;
       }
     }
+    return round.expirations;
   }
 
-  /** Adds the commands for the deadlines of some kinds to a round, until their share is used. */
+  /** Adds the expirations of some kinds to a round, until their share is used. */
   #wake(heaps: KindHeaps, round: Round): void {
-    const { nowMs, wallOffsetMs, costs, left } = round;
-    const hadBacklog = heaps.hasBacklog;
+    const { now, left } = round;
     for (; ; left.wakes--) {
-      const first = this.#firstAwake(heaps, nowMs, wallOffsetMs);
+      const first = firstAwake(heaps, now);
       heaps.hasBacklog = first !== undefined;
-      if (first === undefined || left.wakes <= 0) {
+      if (
+        first === undefined ||
+        Math.min(left.wakes, left.commands, left.bytes, left.writes) <= 0
+      ) {
         return;
       }
-      const heap = this.#heapOf(first);
-      const offsetMs = heap === heaps.onWall ? wallOffsetMs : this.#offsetOf(first);
-      const isCheckpoint = nowMs + offsetMs < first.atMs;
-      const isFull = Math.min(left.commands, left.bytes, left.writes, round.commandsLeft()) <= 0;
-      const maySkip = round.scope === "all" ? isFull : hadBacklog;
-      if (maySkip && isCheckpoint && nowMs >= first.wakeMs + overdueMs) {
-        heap.move(first, this.#wakeMs(first));
-      } else if (isFull) {
-        return;
-      } else {
-        try {
-          this.#handle(first, round, offsetMs);
-        } catch (thrown) {
-          heap.move(first, Math.ceil(nowMs + this.#options.reofferMs) + offsetMs);
-          left.writes -= 1;
-          if (costs.onException === undefined) {
-            throw thrown;
-          }
-          costs.onException(thrown);
-        }
-      }
+      heaps[first.clock].move(first, Math.ceil(now[first.clock] + this.#handle(first, round)));
     }
   }
 
-  /** Adds the command for a deadline to a round that is not full, and plans its next action. */
-  #handle(deadline: Deadline, round: Round, offsetMs: number): void {
-    const { nowMs, costs } = round;
-    const heap = this.#heapOf(deadline);
-    if (costs.isMoving?.(Buffer.from(deadline.name, "latin1")) === true) {
-      heap.move(deadline, Math.ceil(nowMs + movingWaitMs) + offsetMs);
-    } else if (nowMs + offsetMs < deadline.atMs) {
-      this.#collect(deadline, round, round.commandsLeft() > 1);
-    } else if (nowMs < this.#graceEndMs && deadline.kind !== "delay") {
-      heap.move(deadline, Math.ceil(this.#graceEndMs) + offsetMs);
-    } else {
-      this.#expire(deadline, round);
-      heap.move(deadline, Math.ceil(nowMs + this.#options.reofferMs) + offsetMs);
+  /** Adds the expiration of a deadline to a round, if it may end. Returns when to look again. */
+  #handle(deadline: Deadline, { now, costs, expirations, left }: Round): number {
+    const of = idOf(deadline);
+    if (costs.isMoving?.(of.key) === true) {
+      return movingWaitMs;
     }
-  }
-
-  /** Adds the expiration of a deadline to a round, unless its record is damaged. */
-  #expire(deadline: Deadline, { costs, expirations, left }: Round): void {
-    const of = publicId(deadline);
-    const bytes = costs.expiration(of);
+    if (this.graceMs(now) > 0 && of.kind !== "delay") {
+      return this.graceMs(now);
+    }
+    const bytes = costs.bytesOf(of);
+    left.writes -= of.kind === "group" ? 1 + Math.floor((bytes ?? 0) / deletionBytes) : 1;
     if (bytes !== null) {
       expirations.push(
         encodeOwnCommand({ type: "expire", ...of, deadlineRevision: deadline.revision }),
       );
       left.commands -= 1;
       left.bytes -= bytes;
-      left.writes -= of.kind === "group" ? 1 + Math.floor(bytes / deletionBytes) : 1;
     }
-  }
-
-  /**
-   * Returns a checkpoint of some delays, for a standby. Nothing expires there, but delays run, and
-   * would begin again after a restart. Successive calls go through all delays.
-   */
-  delayCheckpoints(): readonly Uint8Array[] {
-    const { clock, checkpointIntervalMs, checkpointRecordsMax } = this.#options;
-    const nowMs = clock();
-    if (
-      nowMs - this.#recordedMs <
-      (this.#unrecorded ? checkpointStepMinMs : checkpointIntervalMs)
-    ) {
-      return [];
-    }
-    this.#recordedMs = nowMs;
-    this.#unrecorded ??= this.#others.values();
-    const remaining: Checkpoint[] = [];
-    for (let seen = 0; this.#unrecorded !== null && seen < checkpointRecordsMax; seen++) {
-      const { value: each } = this.#unrecorded.next();
-      if (each === undefined) {
-        this.#unrecorded = null;
-      } else if (this.#heaps.delay.plain.has(each) && each.wakeMs <= nowMs) {
-        const remainingMs = this.#remaining(each, nowMs);
-        remaining.push({ ...publicId(each), deadlineRevision: each.revision, remainingMs });
-        // A standby has no expiry clock, so a long delay gets its checkpoints less often.
-        this.#heaps.delay.plain.move(
-          each,
-          Math.max(
-            each.wakeMs,
-            Math.min(each.atMs, Math.ceil(nowMs + each.ttlMs / standbyCheckpoints)),
-          ),
-        );
-      }
-    }
-    return remaining.length > 0 ? [encodeOwnCommand({ type: "ttl_checkpoint", remaining })] : [];
-  }
-
-  /** Lets nothing expire for a moment, because clients could not renew some records. */
-  beginGrace(): void {
-    this.#graceEndMs = this.#options.clock() + this.#options.graceMs;
-  }
-
-  /** Begins the grace period if this replica is a new leader, and refills the checkpoint budget. */
-  #beginRound(nowMs: number): void {
-    if (nowMs - this.#askedMs > leadGapMs) {
-      this.beginGrace();
-    }
-    const earnedBytes = (nowMs - this.#askedMs) * checkpointBytesPerMs;
-    this.#checkpointBytes = Math.min(checkpointBytesMax, this.#checkpointBytes + earnedBytes);
-    this.#askedMs = nowMs;
-  }
-
-  /** Returns the deadline that has waited longest for an action, if any waits. */
-  #firstAwake(heaps: KindHeaps, nowMs: number, wallOffsetMs: number): Deadline | undefined {
-    const { plain, onClock, onWall } = heaps;
-    const plainMs = plain.first?.wakeMs ?? Infinity;
-    const onClockMs = (onClock.first?.wakeMs ?? Infinity) - this.expiryClock.offsetMs;
-    const onWallMs = (onWall.first?.wakeMs ?? Infinity) - wallOffsetMs;
-    const firstMs = Math.min(plainMs, onClockMs, onWallMs);
-    const heap = firstMs === plainMs ? plain : firstMs === onClockMs ? onClock : onWall;
-    return firstMs <= nowMs ? heap.first : undefined;
-  }
-
-  /** Adds a deadline's checkpoint to a round that is not full, and plans the next attempt. */
-  #collect(deadline: Deadline, round: Round, mayAdd: boolean): void {
-    const { checkpointIntervalMs, checkpointRecordsMax } = this.#options;
-    const { nowMs, costs } = round;
-    const { plain: heap } = this.#heapsOf(deadline);
-    const isLong =
-      deadline.ttlMs > 4 * checkpointIntervalMs && !this.#features.predates("expiry_clock");
-    const list = isLong ? round.onClock : round.plain;
-    if (list === null) {
-      heap.move(deadline, Math.min(deadline.atMs, Math.ceil(nowMs + clockBusyMs)));
-      return;
-    }
-    const hasRoom = mayAdd && list.length < checkpointRecordsMax;
-    const isAffordable = !hasRoom || this.#affordsCheckpoint(deadline, costs);
-    if (hasRoom && isAffordable) {
-      const remainingMs = this.#remaining(deadline, nowMs);
-      list.push({ ...publicId(deadline), deadlineRevision: deadline.revision, remainingMs });
-      // The checkpoints of the other kinds have a rate of their own.
-      round.left.writes -= Number(deadline.kind === "key" || deadline.kind === "delay");
-    }
-    heap.move(deadline, this.#wakeMs(deadline, isAffordable ? 1 : skippedStepShare));
-  }
-
-  /**
-   * Checks whether the rate allows a checkpoint, and counts it. Places in the queues of locks leave
-   * half of a burst for holders and groups, because there can be many of them.
-   */
-  #affordsCheckpoint(deadline: Deadline, costs: DeadlineCosts): boolean {
-    if (deadline.kind === "key" || deadline.kind === "delay") {
-      return true;
-    }
-    const reservedBytes = deadline.kind === "lock_waiter" ? checkpointBytesMax / 2 : 0;
-    const isAllowed = this.#checkpointBytes > reservedBytes;
-    const bytes = isAllowed ? costs.checkpoint(publicId(deadline)) : null;
-    this.#checkpointBytes -= bytes ?? 0;
-    return bytes !== null;
+    return this.#options.reofferMs;
   }
 
   #put(of: DeadlineId, ttlMs: number, time: StoredTime, revision: Revision): void {
     const { remainingMs, clockMs } = time;
     const atMs = time.atMs ?? Math.ceil((clockMs ?? this.#options.clock()) + remainingMs);
-    let deadline = this.#find(of);
-    if (deadline === undefined) {
-      const { kind, owner } = of;
-      deadline = {
-        kind,
-        name: latin1Of(of.key),
-        owner,
-        revision,
-        ttlMs,
-        atMs,
-        wakeMs: 0,
-        place: -1,
-      };
-      this.#mapOf(kind).set(idOf(deadline), deadline);
-      this.#bytes += memoryOf(deadline);
-      this.#groups += Number(kind === "group");
+    const clock = time.atMs !== undefined ? "wall" : clockMs === null ? "own" : "life";
+    this.#replace(of, { revision, ttlMs, clock, atMs, isIndexed: false });
+  }
+
+  #replace(
+    of: DeadlineId,
+    time: Pick<Deadline, "revision" | "ttlMs" | "clock" | "atMs" | "isIndexed">,
+  ): void {
+    this.remove(of);
+    const { kind, key, owner } = of;
+    const { revision, ttlMs, clock, atMs, isIndexed } = time;
+    const name = latin1Of(key);
+    const deadline: Deadline = {
+      kind,
+      name,
+      owner,
+      revision,
+      ttlMs,
+      clock,
+      atMs,
+      isIndexed,
+      wakeMs: atMs,
+      place: -1,
+    };
+    this.#mapOf(kind).set(textOf(deadline), deadline);
+    this.#heapsOf(kind)[clock].add(deadline);
+    this.#count(deadline, 1);
+    if (!isIndexed) {
+      this.#observer.added(deadline);
+    }
+  }
+
+  #drop(deadline: Deadline): void {
+    this.#mapOf(deadline.kind).delete(textOf(deadline));
+    this.#heapsOf(deadline.kind)[deadline.clock].remove(deadline);
+    this.#count(deadline, -1);
+    if (!deadline.isIndexed) {
+      this.#observer.removed(deadline);
+    }
+  }
+
+  #count(deadline: Deadline, sign: 1 | -1): void {
+    if (deadline.isIndexed) {
+      this.indexedBytes[deadline.clock] += sign * memoryOf(deadline);
     } else {
-      this.#heapOf(deadline).remove(deadline);
-      deadline.revision = revision;
-      deadline.ttlMs = ttlMs;
-      deadline.atMs = atMs;
+      this.#size += sign;
+      this.#bytes += sign * memoryOf(deadline);
+      this.#groups += sign * Number(deadline.kind === "group");
     }
-    const { plain, onClock, onWall } = this.#heapsOf(deadline);
-    const heap = time.atMs !== undefined ? onWall : clockMs === null ? plain : onClock;
-    deadline.wakeMs = heap === plain ? this.#wakeMs(deadline) : atMs;
-    heap.add(deadline);
   }
 
-  #heapOf(deadline: Deadline): DeadlineHeap<Deadline> {
-    const { plain, onClock, onWall } = this.#heapsOf(deadline);
-    if (onWall.has(deadline)) {
-      return onWall;
-    }
-    return onClock.has(deadline) ? onClock : plain;
-  }
-
-  #heapsOf({ kind }: Pick<Deadline, "kind">): KindHeaps {
+  #heapsOf(kind: DeadlineKind): KindHeaps {
     return kind === "lock_holder" || kind === "lock_waiter" ? this.#heaps.lock : this.#heaps[kind];
   }
 
-  /** Returns the time of day minus the monotonic time. It changes when the clock is set. */
-  #wallOffsetMs(nowMs: number): number {
-    return Math.floor((this.#options.wallClock ?? Date.now)()) - Math.ceil(nowMs);
-  }
-
-  /** Returns the time of a deadline's clock minus the monotonic time, except for a time of day. */
-  #offsetOf(deadline: Deadline): number {
-    return this.#heapsOf(deadline).onClock.has(deadline) ? this.expiryClock.offsetMs : 0;
-  }
-
   #find({ kind, key, owner }: DeadlineId): Deadline | undefined {
-    return this.#mapOf(kind).get(idOf({ kind, name: latin1Of(key), owner }));
+    return this.#mapOf(kind).get(textOf({ kind, name: latin1Of(key), owner }));
   }
 
   #mapOf(kind: DeadlineKind): Map<string, Deadline> {
     return kind === "key" ? this.#keys : this.#others;
   }
+}
 
-  /** Returns the time of the next action for this deadline: a checkpoint or the expiration. */
-  #wakeMs(deadline: Deadline, stepShare = 1): number {
-    const step = Math.max(
-      checkpointStepMinMs,
-      Math.min(deadline.ttlMs / 4, this.#options.checkpointIntervalMs),
-    );
-    return Math.min(deadline.atMs, Math.ceil(this.#options.clock() + stepShare * step));
-  }
-
-  /** Returns the remaining milliseconds, rounded up so that nothing expires early. */
-  #remaining(deadline: Deadline, nowMs: number): number {
-    if (this.#heapsOf(deadline).onWall.has(deadline)) {
-      return Math.max(0, deadline.atMs - this.#wallOffsetMs(nowMs) - Math.ceil(nowMs));
+/** Returns the deadline that has waited longest for its expiration, if any waits. */
+function firstAwake(heaps: KindHeaps, now: Readings): Deadline | undefined {
+  let found: Deadline | undefined;
+  let waitedMs = 0;
+  for (const clock of clockNames) {
+    const { first } = heaps[clock];
+    if (first !== undefined && now[clock] - first.wakeMs >= waitedMs) {
+      found = first;
+      waitedMs = now[clock] - first.wakeMs;
     }
-    const leftMs = Math.ceil(deadline.atMs - this.#offsetOf(deadline) - nowMs);
-    return Math.max(0, Math.min(deadline.ttlMs, leftMs));
   }
+  return found;
+}
+
+/** Returns the remaining milliseconds of a deadline, rounded up so that nothing expires early. */
+export function remainingOf({ clock, atMs, ttlMs }: Deadline, now: Readings): number {
+  const leftMs = Math.max(0, Math.ceil(atMs - now[clock]));
+  return clock === "wall" ? leftMs : Math.min(ttlMs, leftMs);
 }
 
 type StoredId = Pick<Deadline, "kind" | "name" | "owner">;
@@ -611,12 +483,13 @@ function memoryOf({ kind, name, owner }: StoredId): number {
   return deadlineBytes + (kind === "key" ? 1 : 4) * (name.length + owner.length);
 }
 
-function publicId({ kind, name, owner }: StoredId): DeadlineId {
+/** Returns the id of a deadline. */
+export function idOf({ kind, name, owner }: StoredId): DeadlineId {
   return { kind, key: Buffer.from(name, "latin1"), owner };
 }
 
 /** Returns the key of a deadline in its map. */
-function idOf({ kind, name, owner }: StoredId): string {
+function textOf({ kind, name, owner }: StoredId): string {
   // The length shows where the name of the lock ends and the owner begins, so that no two ids are
   // equal.
   return kind === "key" ? name : `${kind}${name.length}:${name}${owner}`;

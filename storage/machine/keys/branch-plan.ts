@@ -6,11 +6,20 @@ import { assert } from "../../../cluster/assert.ts";
 import { type FeatureLevel, ruleChanges, predates } from "../../../cluster/feature-level.ts";
 import { Revision } from "../../../cluster/types.ts";
 import type { TransactionOperation, TransactionOperationResult } from "../../commands/commands.ts";
+import { recordIn } from "../../commands/outcome-codec.ts";
 import type { BranchResult } from "../../commands/transaction-commands.ts";
 import { latin1Of } from "../../disk/key-ranges.ts";
 import { type BranchOperation, isSpared, withHolders } from "../locks/claims.ts";
-import { changeOf, type JoinableGroups, spared, updateAnswer, updateOf } from "./key-commands.ts";
-import { type FoundKey, type KeyChange, recordAfter, type StoredRecord } from "./key-table.ts";
+import {
+  changeOf,
+  type JoinableGroups,
+  spared,
+  touchAnswer,
+  updateAnswer,
+  updateOf,
+} from "./key-commands.ts";
+import { type KeyChange, lifeAfter, recordAfter, type StoredRecord } from "./key-record.ts";
+import type { FoundKey } from "./key-table.ts";
 import type { ClaimState } from "../locks/lock-row.ts";
 import { updated } from "./value-changes.ts";
 
@@ -19,7 +28,7 @@ type Read = Pick<FoundKey, "record">;
 /** A change of a key that needs no further check. */
 export interface PlannedWrite<Found> {
   readonly operation: Exclude<TransactionOperation, { type: "get" }>;
-  /** The new value of the key. Null for a deletion. */
+  /** The new value of the key. Null for a deletion or a touch. */
   readonly value: Uint8Array | null;
   /** The key as the plan has read it. Null if an earlier write of the plan changes it. */
   readonly found: Found | null;
@@ -35,6 +44,12 @@ export interface BranchPlan<Found> extends BranchResult {
 interface Written<Found> extends JoinableGroups {
   readonly keys: {
     put(found: Found, change: KeyChange): StoredRecord;
+    touch(
+      found: Found,
+      record: StoredRecord,
+      ttlMs: number | null,
+      revision: Revision,
+    ): StoredRecord;
     delete(found: Found, kind: "delete", revision: Revision): void;
   };
 }
@@ -43,7 +58,11 @@ const noRevision = Revision(0);
 
 /** Tables that discard all writes, for computing a plan. */
 const inMemory: Written<Read> = {
-  keys: { put: ({ record }, change) => recordAfter(record, change), delete: () => {} },
+  keys: {
+    put: ({ record }, change) => recordAfter(record, change),
+    touch: (_, record, ttlMs, revision) => ({ ...record, ...lifeAfter(ttlMs, { revision }, null) }),
+    delete: () => {},
+  },
   groups: { join: () => noRevision },
 };
 
@@ -56,11 +75,13 @@ export function refused(refusal: BranchResult["refusal"], bytes: number): Branch
  * Returns the plan of a branch whose conditions and fences hold. Changes nothing.
  *
  * @param bytesMax maximum size of all values that the branch returns or updates
+ * @param timed adds the remaining time to live to a record; see `KeyTable.timed`
  */
 export function planBranch<Found extends Read>(
   branch: readonly BranchOperation[],
   find: (key: Uint8Array) => Found,
   bytesMax: number,
+  timed: (record: StoredRecord) => StoredRecord = (record) => record,
 ): BranchPlan<Found> {
   const changed = new Map<string, Read>();
   const results: TransactionOperationResult[] = [];
@@ -72,12 +93,14 @@ export function planBranch<Found extends Read>(
     const found = draft === undefined ? find(operation.key) : null;
     const record = (draft ?? found)?.record ?? null;
     if (operation.type === "get") {
-      results.push({ type: "get", record });
+      results.push({ type: "get", record: record && timed(record) });
       bytes += record?.value.length ?? 0;
     } else if (operation.type === "delete" && operation.spares === true) {
       results.push(spared);
     } else if (operation.type === "delete" && record === null) {
       results.push({ type: "delete", deleted: false, previous: null });
+    } else if (operation.type === "touch" && record === null) {
+      results.push({ type: "not_found" });
     } else {
       const value = valueAfter(record, operation);
       if (value !== null && !(value instanceof Uint8Array)) {
@@ -87,9 +110,10 @@ export function planBranch<Found extends Read>(
       const after = write(planned, { record }, noRevision, inMemory);
       writes.push(planned);
       changed.set(name, { record: after });
-      const result = resultOf(operation, record, after);
+      const result = resultOf(operation, record && timed(record), after && timed(after));
       results.push(result);
-      bytes += (result.type === "update" ? after : result.previous)?.value.length ?? 0;
+      const isRewritten = result.type === "update" || result.type === "touch";
+      bytes += (isRewritten ? after : recordIn(result))?.value.length ?? 0;
     }
     if (bytes > bytesMax) {
       return refused({ at, result: { type: "value_too_large", bytesMax } }, bytes);
@@ -105,6 +129,9 @@ export function write<Found extends Read>(
   revision: Revision,
   tables: Written<Found>,
 ): StoredRecord | null {
+  if (operation.type === "touch") {
+    return found.record && tables.keys.touch(found, found.record, operation.ttlMs, revision);
+  }
   if (operation.type === "delete" || value === null) {
     tables.keys.delete(found, "delete", revision);
     return null;
@@ -169,9 +196,9 @@ export function recordAfterAll(
   return plan.writes.reduce((record, each) => write(each, { record }, revision, tables), stored);
 }
 
-/** Returns the value of a key after a write, null after a deletion, or the refusal. */
+/** Returns the new value that a write gives a key, null if it gives none, or the refusal. */
 function valueAfter(record: StoredRecord | null, operation: PlannedWrite<unknown>["operation"]) {
-  if (operation.type === "delete") {
+  if (operation.type === "delete" || operation.type === "touch") {
     return null;
   }
   return operation.type === "put" ? operation.value : updated(record, operation);
@@ -186,9 +213,10 @@ function resultOf(
   if (operation.type === "delete" || after === null) {
     return { type: "delete", deleted: true, previous };
   }
-  const created = before === null;
-  const { version } = after;
-  return operation.type === "put"
-    ? { type: "put", created, version, previous }
-    : { type: "update", created, version, value: updateAnswer(operation, after.value) };
+  if (operation.type === "put") {
+    return { type: "put", created: before === null, version: after.version, previous };
+  }
+  return operation.type === "touch"
+    ? touchAnswer(operation, after)
+    : updateAnswer(operation, before, after);
 }

@@ -8,20 +8,18 @@ import {
   type Fence,
   type IncrementCommand,
   type KeyMetadata,
+  type KeyRecord,
   type PutCommand,
   type Result,
   type ResultOf,
   type TouchCommand,
+  type Touched,
   type TtlChange,
+  type Update,
   type WriteRefusal,
 } from "../../commands/commands.ts";
-import {
-  type FoundKey,
-  hasOwnDeadline,
-  type KeyChange,
-  type KeyTable,
-  type StoredRecord,
-} from "./key-table.ts";
+import { hasOwnDeadline, type KeyChange, type StoredRecord } from "./key-record.ts";
+import type { FoundKey, KeyTable } from "./key-table.ts";
 import type { LockTable } from "../locks/lock-table.ts";
 import type { TtlGroups } from "./ttl-groups.ts";
 import { updated } from "./value-changes.ts";
@@ -72,7 +70,7 @@ export class KeyCommands {
   }
 
   put(command: PutCommand): ResultOf<"put"> {
-    const found = this.#keys.find(command.key, command.wantPrevious);
+    const found = this.#keys.findToWrite(command.key, command.wantPrevious);
     const refusal = refusalOf(command, found.record, this.#tables);
     if (refusal !== null) {
       return refusal;
@@ -84,7 +82,7 @@ export class KeyCommands {
       created: found.record === null,
       revision: record.modRevision,
       version: record.version,
-      previous: command.wantPrevious ? found.record : null,
+      previous: command.wantPrevious ? this.#keys.timed(found.record) : null,
     };
   }
 
@@ -105,13 +103,13 @@ export class KeyCommands {
     }
     const revision = this.#revision();
     locks.endClaim(command.key, command.fence);
-    const previous = command.wantPrevious ? found.record : null;
+    const previous = command.wantPrevious ? this.#keys.timed(found.record) : null;
     return { type: "delete", deleted, revision, previous };
   }
 
   /** Applies an increment or an append. */
   update(command: IncrementCommand | AppendCommand): ResultOf<"increment" | "append"> {
-    const found = this.#keys.find(command.key);
+    const found = this.#keys.findToWrite(command.key);
     const refusal = refusalOf(command, found.record, this.#tables);
     if (refusal !== null) {
       return refusal;
@@ -122,9 +120,8 @@ export class KeyCommands {
     }
     const change = updateOf(found, command, value, this.#nextRevision(), this.#tables);
     const record = this.#write(found, command, change);
-    const { modRevision: revision, version } = record;
-    const answer = updateAnswer(command, value);
-    return { type: "update", created: found.record === null, revision, version, value: answer };
+    const answer = updateAnswer(command, found.record, this.#keys.timed(record));
+    return { ...answer, revision: record.modRevision };
   }
 
   touch(command: TouchCommand): ResultOf<"touch"> {
@@ -137,25 +134,22 @@ export class KeyCommands {
     if (record === null) {
       return { type: "not_found" };
     }
-    if (record.ttlMs !== null || command.ttlMs !== null) {
-      this.#keys.touch(found, record, command.ttlMs, this.#nextRevision());
-    }
-    return { type: "touch", revision: record.modRevision, ttlMs: command.ttlMs };
+    const touched =
+      record.ttlMs === null && command.ttlMs === null
+        ? record
+        : this.#keys.touch(found, record, command.ttlMs, this.#nextRevision());
+    return touchAnswer(command, this.#keys.timed(touched));
   }
 
   /** Removes an expired key. Returns false if the key no longer has this deadline. */
   expire(key: Uint8Array, deadlineRevision: Revision): boolean {
-    const found = this.#keys.find(key, false);
-    const { record } = found;
-    if (
-      record === null ||
-      !hasOwnDeadline(record) ||
-      record.deadlineRevision !== deadlineRevision
-    ) {
-      return false;
+    const found = this.#keys.findStored(key, false);
+    const isDue =
+      hasOwnDeadline(found.record) && found.record.deadlineRevision === deadlineRevision;
+    if (isDue) {
+      this.#keys.expire(found);
     }
-    this.#keys.delete(found, "expire", this.#nextRevision());
-    return true;
+    return isDue;
   }
 
   #write(
@@ -224,7 +218,7 @@ function expiresFirst(
   const atMs = record?.job?.atMs;
   return atMs !== undefined && expiresAtMs !== undefined
     ? expiresAtMs <= atMs
-    : ttlMs <= (keys.storedRestOf(key, "delay") ?? 0);
+    : ttlMs <= (keys.storedRestOf(key, record, "delay") ?? 0);
 }
 
 /** Returns the new content of a key after a put. The key joins the TTL group of the command. */
@@ -274,14 +268,25 @@ function ttlOf(
 }
 
 /**
- * Returns the part of a new value that the client receives: the whole number after an increment,
- * the length after an append.
+ * Returns the result of an increment or an append. It has the whole number and its remaining time
+ * after an increment, and only the length after an append.
  */
 export function updateAnswer(
   { type }: IncrementCommand | AppendCommand,
-  value: Uint8Array,
-): Uint8Array {
-  return type === "increment" ? value : Buffer.from(String(value.length));
+  before: KeyRecord | null,
+  { version, value, expiresInMs }: KeyRecord,
+): Update {
+  const update = { type: "update", created: before === null, version, value } as const;
+  if (type === "append") {
+    return { ...update, value: Buffer.from(String(value.length)) };
+  }
+  return typeof expiresInMs === "number" ? { ...update, expiresInMs } : update;
+}
+
+/** Returns the result of a touch that has led to this record. */
+export function touchAnswer({ ttlMs, wantRecord }: TouchCommand, record: KeyRecord): Touched {
+  const touched = { type: "touch", revision: record.modRevision, ttlMs } as const;
+  return wantRecord ? { ...touched, record } : touched;
 }
 
 function metadataOf(record: StoredRecord): KeyMetadata {

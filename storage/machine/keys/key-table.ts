@@ -1,53 +1,34 @@
-import { Revision, type ShardId } from "../../../cluster/types.ts";
-import { groupTtlMs, type ChangeEvent, type KeyRecord } from "../../commands/commands.ts";
-import { contentTypeField } from "../../codec/content-types.ts";
-import type { DeadlineId, Deadlines } from "../deadlines/deadlines.ts";
-import {
-  checkpointed,
-  expiryClockOf,
-  remainingAt,
-  readHasClock,
-  type StoredTime,
-  versionFor,
-  writeStoredTime,
-} from "../deadlines/expiry-clock.ts";
+import { assert } from "../../../cluster/assert.ts";
+import type { Revision, ShardId } from "../../../cluster/types.ts";
+import type { ChangeEvent } from "../../commands/commands.ts";
+import type { Checkpoint, ClockTime } from "../../commands/time-commands.ts";
+import type { Deadlines } from "../deadlines/deadlines.ts";
+import type { DueIndex } from "../deadlines/due-index.ts";
+import { type ExpiryClock, remainingAt } from "../deadlines/expiry-clock.ts";
+import type { Horizon } from "../deadlines/horizon.ts";
+import type { KeyDeadlineKind, OldRows } from "../deadlines/old-rows.ts";
 import { stateTable } from "../../state/state-tables.ts";
-import type { FoundHead, StateStore } from "../../state/state-store.ts";
-import {
-  expectVersion,
-  type ByteReader,
-  type ByteWriter,
-  decodeWith,
-} from "../../codec/wire-codec.ts";
-import {
-  type MaybeLarge,
-  readManifest,
-  withManifest,
-  writeManifest,
-} from "../../commands/large-manifest.ts";
+import type { ShardFeatures } from "../../state/shard-features.ts";
+import type { FoundHead, StateStore, TableOptions } from "../../state/state-store.ts";
 import type { SplitRecord } from "../../disk/database.ts";
 import type { FeedKey } from "../../feed/changes.ts";
 import type { StoredFeed } from "../../feed/feed.ts";
 import type { Uploads } from "../../large/uploads.ts";
+import { isDelayed, jobWithRest } from "../../commands/job-state.ts";
 import {
-  isDelayed,
-  type JobStart,
-  jobWithRest,
-  type MaybeJob,
-  readJobState,
-  withJob,
-  writeJobState,
-} from "../../commands/job-state.ts";
-
-/** The stored record of a key. */
-export interface StoredRecord extends KeyRecord {
-  /**
-   * Revision of the change that set the time to live, or 0 if there is none. It distinguishes
-   * successive deadlines of a key. If the key expires with a TTL group, this is the id of the
-   * group.
-   */
-  readonly deadlineRevision: Revision;
-}
+  decodeStoredRecord,
+  dueAfter,
+  dueOfDelay,
+  dueOfLife,
+  groupOf,
+  hasOwnDeadline,
+  keepsDelay,
+  type KeyChange,
+  lifeAfter,
+  recordAfter,
+  type StoredRecord,
+  writeStoredRecord,
+} from "./key-record.ts";
 
 /** A key and its row, as a command has read them. Can be used for one change. */
 export interface FoundKey {
@@ -56,23 +37,24 @@ export interface FoundKey {
   readonly record: StoredRecord | null;
 }
 
-/** New content of a key. Its delay begins anew, unless `job` is the object of the old record. */
-export interface KeyChange extends MaybeLarge, MaybeJob {
-  readonly value: Uint8Array;
-  readonly contentType: string;
-  /** The new time to live; see `TtlChange`. `groupId`: the key expires with this TTL group. */
-  readonly ttlMs: number | "keep" | null | { readonly groupId: Revision };
-  readonly revision: Revision;
-  /** Whether the delay goes on, although `job` is another object. */
-  readonly keepsDelay?: boolean;
-  /** The version if the key is new. Only a restore sets it. */
-  readonly firstVersion?: number;
-}
-
-/** The feed of a shard, and the look-up of the TTL groups that its changes name. */
-export interface KeyFeed {
+/** The parts of a shard's state machine that the table of keys uses. */
+export interface KeyTableOptions extends TableOptions {
+  readonly features: ShardFeatures;
+  readonly clock: ExpiryClock;
+  readonly horizon: Horizon;
+  readonly deadlines: Deadlines;
+  readonly index: DueIndex;
+  readonly oldRows: OldRows;
+  readonly uploads: Pick<Uploads, "replaced">;
   readonly feed: StoredFeed;
-  readonly groupWith: (id: Revision) => FeedKey["group"];
+  readonly groups: () => {
+    /** Called when a key no longer expires with its TTL group. */
+    left(id: Revision, key: Uint8Array): void;
+    withId(id: Revision): FeedKey["group"];
+    restOf(id: Revision, lifeMs: number): number | null;
+  };
+  /** Called when a key was removed because its own time to live had passed. */
+  readonly onExpired: () => void;
 }
 
 /**
@@ -81,35 +63,37 @@ export interface KeyFeed {
  */
 export class KeyTable {
   readonly #store: StateStore;
-  readonly #deadlines: Deadlines;
-  readonly #uploads: Pick<Uploads, "replaced">;
-  readonly #onGroupLeft: (group: Revision, key: Uint8Array) => void;
-  readonly #feed: KeyFeed;
+  readonly #options: KeyTableOptions;
   #events: ChangeEvent[] = [];
   /** The home shard of the transaction whose operations are being applied. */
   #home: ShardId | null = null;
 
-  /**
-   * Creates the table.
-   *
-   * @param onGroupLeft called when a key no longer expires with its TTL group
-   */
-  constructor(
-    store: StateStore,
-    deadlines: Deadlines,
-    uploads: Pick<Uploads, "replaced">,
-    onGroupLeft: (group: Revision, key: Uint8Array) => void,
-    feed: KeyFeed,
-  ) {
-    this.#feed = feed;
-    this.#store = store;
-    this.#deadlines = deadlines;
-    this.#uploads = uploads;
-    this.#onGroupLeft = onGroupLeft;
+  constructor(options: KeyTableOptions) {
+    this.#store = options.store;
+    this.#options = options;
   }
 
-  /** Reads a key. Without `needsValue`, the value of the record may be empty on some replicas. */
+  /**
+   * Reads a key. An overdue one has no record, and cannot be written. Without `needsValue`, the
+   * value of the record may be empty on some replicas.
+   */
   find(key: Uint8Array, needsValue = true): FoundKey {
+    const found = this.findStored(key, needsValue);
+    return this.#isOverdue(found) ? { ...found, record: null } : found;
+  }
+
+  /** Like `find`, for a command that may create the key. Removes an overdue key first. */
+  findToWrite(key: Uint8Array, needsValue = true): FoundKey {
+    const found = this.findStored(key, needsValue);
+    if (!this.#isOverdue(found)) {
+      return found;
+    }
+    this.expire(found);
+    return this.findStored(key, needsValue);
+  }
+
+  /** Like `find`, but an overdue key has its record until it is removed. */
+  findStored(key: Uint8Array, needsValue = true): FoundKey {
     const store = this.#store;
     const row = needsValue
       ? store.find(stateTable.keys, key)
@@ -118,110 +102,187 @@ export class KeyTable {
     return { key, row, record: body === null ? null : decodeStoredRecord(body) };
   }
 
+  #isOverdue({ key, record }: FoundKey): boolean {
+    const { horizon } = this.#options;
+    const dueMs = record?.dueMs ?? Infinity;
+    return dueMs <= horizon.lifeMs && horizon.view()(key, dueMs);
+  }
+
   put(found: FoundKey, change: KeyChange): StoredRecord {
-    const { record: previous } = found;
+    const { key, record: previous } = found;
     const { revision } = change;
-    const record = recordAfter(previous, change);
+    assert(previous !== null || found.row.record === null, "no write replaces an overdue key");
+    const record = recordAfter(previous, change, this.#options.clock.entry);
     this.#store.put(found.row, writeStoredRecord, record, record.value);
-    this.#uploads.replaced(found.key, previous?.large, record.large);
+    this.#options.uploads.replaced(key, previous?.large, record.large);
     if (change.ttlMs !== "keep") {
-      this.#setDeadline(found.key, previous, record);
-      this.#leaveGroup(found.key, previous, record);
+      this.#setDeadline(found, record, change.remainingMs);
     }
-    if (record.job !== previous?.job && change.keepsDelay !== true) {
-      this.#setDelay(found, record.job, revision);
+    if (!keepsDelay(previous, change)) {
+      this.#setDelay(found, record);
     }
-    this.#report(found, { kind: "put", key: found.key, record, previous, revision }, record);
+    this.#report(found, "put", record, revision);
     return record;
   }
 
   /** Changes only the time to live. There is no event, and the key keeps its mod revision. */
-  touch(found: FoundKey, previous: StoredRecord, ttlMs: number | null, revision: Revision): void {
-    const record = { ...previous, ttlMs, deadlineRevision: deadlineOf(ttlMs, revision) };
+  touch(
+    found: FoundKey,
+    previous: StoredRecord,
+    ttlMs: number | null,
+    revision: Revision,
+  ): StoredRecord {
+    const record = { ...previous, ...lifeAfter(ttlMs, { revision }, this.#options.clock.entry) };
     this.#store.put(found.row, writeStoredRecord, record, record.value);
-    this.#setDeadline(found.key, previous, record);
-    this.#leaveGroup(found.key, previous, record);
+    this.#setDeadline(found, record);
     this.#addToFeed({ kind: "touch", key: found.key, revision }, record);
+    return record;
   }
 
   delete(found: FoundKey, kind: "delete" | "expire", revision: Revision): void {
-    const { key, record: previous } = found;
     this.#store.delete(found.row);
-    this.#uploads.replaced(key, previous?.large, undefined);
-    if (hasOwnDeadline(previous)) {
-      this.#removeDeadline(key);
-    }
-    this.#setDelay(found, undefined, revision);
-    this.#leaveGroup(key, previous, null);
-    this.#report(found, { kind, key, record: null, previous, revision }, null);
+    this.#options.uploads.replaced(found.key, found.record?.large, undefined);
+    this.#setDeadline(found, null);
+    this.#setDelay(found, null);
+    this.#report(found, kind, null, revision);
   }
 
-  #report({ row: { tail } }: FoundKey, change: ChangeEvent, record: StoredRecord | null): void {
-    const event = tail === undefined ? change : withTail(change, tail);
+  /** Removes a key whose own time to live has passed. */
+  expire(found: FoundKey): void {
+    this.delete(found, "expire", this.#options.nextRevision());
+    this.#options.onExpired();
+  }
+
+  /** Replaces a record and its rows in the index, without an event. */
+  replace(found: FoundKey, record: StoredRecord | null): void {
+    const { index } = this.#options;
+    if (record === null) {
+      this.#store.delete(found.row);
+    } else {
+      this.#store.put(found.row, writeStoredRecord, record, record.value);
+    }
+    index.replace(found.key, dueOfLife(found.record), dueOfLife(record));
+    index.replace(found.key, dueOfDelay(found.record), dueOfDelay(record));
+  }
+
+  /** Moves a deadline from `OldRows` to the index, if it still has this revision. */
+  convert(checkpoint: Checkpoint & { readonly kind: KeyDeadlineKind }, time: ClockTime): void {
+    const { oldRows, deadlines } = this.#options;
+    const { kind, key, deadlineRevision: revision } = checkpoint;
+    const old = oldRows.get(kind, key);
+    if (old?.revision !== revision) {
+      return deadlines.removeUnindexed(checkpoint, revision);
+    }
+    oldRows.remove(kind, key);
+    const found = this.findStored(key);
+    const restMs = Math.min(checkpoint.remainingMs, remainingAt(old, time.lifeMs));
+    const due =
+      kind === "key"
+        ? { dueMs: dueAfter(time.lifeMs, restMs) }
+        : { delay: { dueMs: dueAfter(time.delayMs, restMs), revision } };
+    this.replace(found, found.record && { ...found.record, ...due });
+  }
+
+  #report(
+    { key, row, record: before }: FoundKey,
+    kind: ChangeEvent["kind"],
+    after: StoredRecord | null,
+    revision: Revision,
+  ): void {
+    let event: ChangeEvent = {
+      kind,
+      key,
+      record: this.timed(after),
+      previous: this.timed(before),
+      revision,
+    };
+    const dueMs = before?.dueMs ?? Infinity;
+    if (kind === "expire" && dueMs <= this.#options.horizon.lifeMs) {
+      event = { ...event, dueMs };
+    }
+    if (row.tail !== undefined) {
+      event = withTail(event, row.tail);
+    }
     this.#events.push(this.#home === null ? event : { ...event, home: this.#home });
-    this.#addToFeed(event, record);
+    this.#addToFeed(event, after);
   }
 
   #addToFeed(
     { kind, key, revision }: Pick<FeedKey, "kind" | "key" | "revision">,
     record: StoredRecord | null,
   ): void {
-    const { feed, groupWith } = this.#feed;
+    const { feed, groups } = this.#options;
     if (feed.isOn) {
       const id = groupOf(record);
-      const group = id === null ? null : groupWith(id);
-      // A write that keeps a delay must not prolong it in a restore.
+      const group = id === null ? null : groups().withId(id);
+      // A write that keeps a time to live or a delay must not prolong it in a restore.
       const fed = record?.job
         ? {
             ...record,
-            job: jobWithRest(record, (whole) => this.storedRestOf(key, "delay") ?? whole),
+            job: jobWithRest(record, (whole) => this.storedRestOf(key, record, "delay") ?? whole),
           }
         : record;
-      feed.add({ type: "key", key, revision, kind, home: this.#home, group, record: fed });
+      const change = { key, revision, kind, home: this.#home, group, record: this.timed(fed) };
+      feed.add({ type: "key", ...change });
     }
   }
 
   /**
-   * Records that a key has less time left than the state says. After a restart, a replica continues
-   * with this time.
+   * Returns a record as results and events have it: with its remaining time to live, if it has one.
+   * A log entry counts from its time, and a query from this replica's reading.
    */
-  checkpoint(
+  timed<T extends StoredRecord | null>(record: T): T {
+    const { clock, features, groups, store } = this.#options;
+    if (record === null || record.ttlMs === null) {
+      return record;
+    }
+    const isQuery = !store.isApplying && !features.predates("stamped_time");
+    const time = isQuery ? clock.reading() : clock.entry;
+    if (time === null) {
+      return record;
+    }
+    const id = groupOf(record);
+    const expiresInMs =
+      id === null
+        ? restOf(record.dueMs ?? Infinity, time.lifeMs, record.ttlMs)
+        : groups().restOf(id, time.lifeMs);
+    return expiresInMs === null ? record : { ...record, expiresInMs };
+  }
+
+  /**
+   * Returns the rest of a key's own time to live or delay, by this replica's clock. Returns
+   * `wholeMs` if it is unknown.
+   */
+  remainingMs(
     key: Uint8Array,
-    revision: Revision,
-    time: StoredTime,
-    kind: KeyDeadlineKind = "key",
-  ): void {
-    const row = this.#store.find(tableOf(kind), key);
-    const body = this.#store.body(row);
-    if (body === null) {
-      return;
+    record: StoredRecord,
+    kind: KeyDeadlineKind,
+    wholeMs: number,
+  ): number {
+    const { deadlines, oldRows } = this.#options;
+    const due = kind === "key" ? dueOfLife(record) : dueOfDelay(record);
+    if (due === null) {
+      return oldRows.remainingMs(kind, key) ?? wholeMs;
     }
-    const known = decodeKeyDeadline(body);
-    const next = known.revision === revision ? checkpointed(known, time) : null;
-    if (next !== null) {
-      this.#store.put(row, writeKeyDeadline, { ...known, ...next });
-      this.#deadlines.checkpoint(deadlineId(key, kind), known.ttlMs, next, revision);
-    }
+    const nowMs = deadlines.read(due.clock);
+    return restOf(due.dueMs, nowMs, due.clock === "wall" ? Infinity : wholeMs);
   }
 
-  /**
-   * Returns the remaining milliseconds of a key that expires, by this replica's clock. Returns the
-   * full time to live while the deadline has not been read from disk.
-   */
-  remainingMs(key: Uint8Array, ttlMs: number, kind: KeyDeadlineKind = "key"): number {
-    return this.#deadlines.remainingMs(deadlineId(key, kind)) ?? ttlMs;
-  }
-
-  /** Returns the rest of a key's own time as the state records it, which is never too short. */
-  storedRestOf(key: Uint8Array, kind: KeyDeadlineKind): number | null {
-    const body = this.#store.get(tableOf(kind), key);
-    return body && remainingAt(decodeKeyDeadline(body), expiryClockOf(this.#store));
+  /** Like `remainingMs`, by the state, which is never too short. Null without such a time. */
+  storedRestOf(key: Uint8Array, record: StoredRecord | null, kind: KeyDeadlineKind): number | null {
+    const { clock, oldRows } = this.#options;
+    const { lifeMs, delayMs } = clock.stored;
+    const dueMs = (kind === "key" ? record?.dueMs : record?.delay?.dueMs) ?? null;
+    if (dueMs !== null) {
+      return restOf(dueMs, kind === "key" ? lifeMs : delayMs);
+    }
+    const old = oldRows.get(kind, key);
+    return old && remainingAt(old, lifeMs);
   }
 
   /** Returns whether a key has the delay that began at this revision. */
-  hasDelay(key: Uint8Array, revision: Revision): boolean {
-    const body = this.#store.get(stateTable.delays, key);
-    return body !== null && decodeKeyDeadline(body).revision === revision;
+  hasDelay({ key, record }: FoundKey, revision: Revision): boolean {
+    return (record?.delay ?? this.#options.oldRows.get("delay", key))?.revision === revision;
   }
 
   /** Runs the operations of a transaction, and names its home shard in their events. */
@@ -241,51 +302,40 @@ export class KeyTable {
     return events;
   }
 
-  #leaveGroup(key: Uint8Array, previous: StoredRecord | null, next: StoredRecord | null): void {
+  #setDeadline(
+    { key, record: previous }: FoundKey,
+    next: StoredRecord | null,
+    restMs = Infinity,
+  ): void {
+    const { index, oldRows, groups } = this.#options;
+    index.replace(key, dueOfLife(previous), dueOfLife(next));
+    if (hasOwnDeadline(next) && next.dueMs === null) {
+      const { ttlMs, deadlineRevision: revision } = next;
+      oldRows.set("key", key, { revision, ttlMs, remainingMs: Math.min(ttlMs, restMs) });
+    } else if (hasOwnDeadline(previous) && previous.dueMs === null) {
+      oldRows.remove("key", key);
+    }
     const group = groupOf(previous);
     if (group !== null && group !== groupOf(next)) {
-      this.#onGroupLeft(group, key);
+      groups().left(group, key);
     }
   }
 
-  #setDeadline(key: Uint8Array, previous: StoredRecord | null, record: StoredRecord): void {
-    const { ttlMs, deadlineRevision: revision } = record;
-    if (ttlMs !== null && hasOwnDeadline(record)) {
-      this.#addDeadline(key, "key", ttlMs, revision);
-    } else if (hasOwnDeadline(previous)) {
-      this.#removeDeadline(key);
+  #setDelay({ key, record: previous }: FoundKey, next: StoredRecord | null): void {
+    const { index, oldRows } = this.#options;
+    index.replace(key, dueOfDelay(previous), dueOfDelay(next));
+    if (next?.job !== undefined && isDelayed(next) && next.delay === null) {
+      const { delayMs: ttlMs, atMs } = next.job;
+      oldRows.set("delay", key, { revision: next.modRevision, ttlMs, remainingMs: ttlMs, atMs });
+    } else if (isDelayed(previous) && previous?.delay === null) {
+      oldRows.remove("delay", key);
     }
   }
+}
 
-  #setDelay(
-    { key, record: previous }: FoundKey,
-    start: JobStart | undefined,
-    revision: Revision,
-  ): void {
-    if (start !== undefined && start.delayMs > 0) {
-      this.#addDeadline(key, "delay", start.delayMs, revision, start.atMs);
-    } else if (isDelayed(previous)) {
-      this.#removeDeadline(key, "delay");
-    }
-  }
-
-  #addDeadline(
-    key: Uint8Array,
-    kind: KeyDeadlineKind,
-    ttlMs: number,
-    revision: Revision,
-    atMs?: number,
-  ): void {
-    const row = this.#store.find(tableOf(kind), key);
-    const deadline = { ttlMs, remainingMs: ttlMs, clockMs: null, revision, atMs };
-    this.#store.put(row, writeKeyDeadline, deadline);
-    this.#deadlines.set(deadlineId(key, kind), ttlMs, revision, atMs);
-  }
-
-  #removeDeadline(key: Uint8Array, kind: KeyDeadlineKind = "key"): void {
-    this.#store.delete(this.#store.find(tableOf(kind), key));
-    this.#deadlines.remove(deadlineId(key, kind));
-  }
+/** Returns the time until `dueMs`. It is rounded up, so that nothing expires early. */
+export function restOf(dueMs: number, nowMs: number, wholeMs = Infinity): number {
+  return Math.min(wholeMs, Math.max(0, Math.ceil(dueMs - nowMs)));
 }
 
 /** Adds the previous value to a change that has only its head. */
@@ -297,147 +347,3 @@ function withTail(event: ChangeEvent, tail: SplitRecord["tail"]): ChangeEvent {
 }
 
 const noBytes = new Uint8Array(0);
-
-/** Returns the record of a key after a change. */
-export function recordAfter(previous: StoredRecord | null, change: KeyChange): StoredRecord {
-  const { revision } = change;
-  const keeps = change.ttlMs === "keep";
-  const isMember = typeof change.ttlMs === "object" && change.ttlMs !== null;
-  const ttlMs =
-    change.ttlMs === "keep" ? (previous?.ttlMs ?? null) : isMember ? groupTtlMs : change.ttlMs;
-  return withJob(
-    change.job,
-    withManifest(change.large, {
-      value: change.value,
-      contentType: change.contentType,
-      createRevision: previous?.createRevision ?? revision,
-      modRevision: revision,
-      version: previous === null ? (change.firstVersion ?? 1) : previous.version + 1,
-      ttlMs,
-      deadlineRevision: keeps
-        ? (previous?.deadlineRevision ?? noRevision)
-        : isMember
-          ? change.ttlMs.groupId
-          : deadlineOf(ttlMs, revision),
-    }),
-  );
-}
-
-/** Returns whether a key expires by itself, not with a TTL group. */
-export function hasOwnDeadline(record: StoredRecord | null): boolean {
-  return record !== null && record.ttlMs !== null && record.ttlMs !== groupTtlMs;
-}
-
-/** Returns the id of the TTL group with which a key expires, or null. */
-export function groupOf(record: StoredRecord | null): Revision | null {
-  return record?.ttlMs === groupTtlMs ? record.deadlineRevision : null;
-}
-
-/** The deadlines that a key can have: its time to live and its delay. */
-export type KeyDeadlineKind = "key" | "delay";
-
-/** Returns the table of such deadlines. */
-export function tableOf(kind: KeyDeadlineKind): number {
-  return kind === "key" ? stateTable.deadlines : stateTable.delays;
-}
-
-function deadlineId(key: Uint8Array, kind: KeyDeadlineKind): DeadlineId {
-  return { kind, key, owner: "" };
-}
-
-const noRevision = Revision(0);
-
-function deadlineOf(ttlMs: number | null, revision: Revision): Revision {
-  return ttlMs === null ? noRevision : revision;
-}
-
-const version = 1;
-
-/**
- * Writes the format's version as u8, job state and manifest if there are any, content type, create
- * revision, mod revision, the key's version, ttl + 1 (0: none), deadline revision if there is a
- * ttl, then the value.
- */
-export function writeStoredRecord(writer: ByteWriter, record: StoredRecord): void {
-  writer.u8(version);
-  writeJobState(writer, record);
-  writeManifest(writer, record);
-  contentTypeField.write(writer, record.contentType);
-  writer.varuint(record.createRevision);
-  writer.varuint(record.modRevision);
-  writer.varuint(record.version);
-  if (record.ttlMs === null) {
-    writer.u8(0);
-  } else {
-    writer.varuint(record.ttlMs + 1);
-    writer.varuint(record.deadlineRevision);
-  }
-  writer.raw(record.value);
-}
-
-/** Decodes a row of the table of user keys. The value is a view of `body`. */
-export function decodeStoredRecord(body: Uint8Array): StoredRecord {
-  return decodeWith(readStoredRecord, body);
-}
-
-function readStoredRecord(reader: ByteReader): StoredRecord {
-  expectVersion(reader, version, "the record of a key");
-  const job = readJobState(reader);
-  const large = readManifest(reader);
-  const contentType = contentTypeField.read(reader);
-  const createRevision = Revision(reader.varuint());
-  const modRevision = Revision(reader.varuint());
-  const changes = reader.varuint();
-  const ttl = reader.varuint();
-  const deadlineRevision = ttl === 0 ? noRevision : Revision(reader.varuint());
-  return withJob(
-    job,
-    withManifest(large, {
-      value: reader.raw(reader.remaining),
-      contentType,
-      createRevision,
-      modRevision,
-      version: changes,
-      ttlMs: ttl === 0 ? null : ttl - 1,
-      deadlineRevision,
-    }),
-  );
-}
-
-/** The time to live of a key as it is stored in the state. */
-export interface KeyDeadline extends StoredTime {
-  readonly revision: Revision;
-  readonly ttlMs: number;
-}
-
-/** Announces a time of day in front of a deadline. */
-const timeOfDayMark = 3;
-
-/** Writes any time of day, version u8, deadline revision, ttl and remaining time. */
-export function writeKeyDeadline(writer: ByteWriter, deadline: KeyDeadline): void {
-  if (deadline.atMs !== undefined) {
-    writer.u8(timeOfDayMark);
-    writer.varuint(deadline.atMs);
-  }
-  writer.u8(versionFor(deadline));
-  writer.varuint(deadline.revision);
-  writer.varuint(deadline.ttlMs);
-  writeStoredTime(writer, deadline);
-}
-
-/** Decodes a row of the table of deadlines. */
-export function decodeKeyDeadline(body: Uint8Array): KeyDeadline {
-  return decodeWith(readKeyDeadline, body);
-}
-
-function readKeyDeadline(reader: ByteReader): KeyDeadline {
-  const timeOfDay = reader.skips(timeOfDayMark) && { atMs: reader.varuint() };
-  const hasClock = readHasClock(reader, "the deadline of a key");
-  return {
-    revision: Revision(reader.varuint()),
-    ttlMs: reader.varuint(),
-    remainingMs: reader.varuint(),
-    clockMs: hasClock ? reader.varuint() : null,
-    ...timeOfDay,
-  };
-}

@@ -27,7 +27,8 @@ import {
   withHolders,
 } from "../locks/claims.ts";
 import { type KeyCommandsOptions, refusalOf, type WriteConditions } from "./key-commands.ts";
-import type { FoundKey, StoredRecord } from "./key-table.ts";
+import type { StoredRecord } from "./key-record.ts";
+import type { FoundKey } from "./key-table.ts";
 import { integerOf } from "./value-changes.ts";
 
 interface TransactionsOptions extends KeyCommandsOptions {
@@ -119,7 +120,7 @@ export class Transactions {
       return refused(refusal, 0);
     }
     if (!predates(level, "job_starts") || !branch.some(({ spares }) => spares)) {
-      return planBranch(branch, this.#find, bytesMax);
+      return planBranch(branch, this.#find, bytesMax, (record) => keys.timed(record));
     }
     // The old rule adds up the sizes as if a spared key were deleted.
     const older = planBranch(operations, this.#find, bytesMax);
@@ -135,7 +136,7 @@ export class Transactions {
       for (const planned of plan.writes) {
         const { operation } = planned;
         const found = planned.found ?? keys.find(operation.key);
-        if (operation.type !== "delete" && isByHolder(operation)) {
+        if (planned.value !== null && isByHolder(operation)) {
           const before = found.record?.modRevision;
           locks.wrote(operation.key, before, revision, mayPostpone && postpones(operation));
         }

@@ -12,6 +12,7 @@ import { latin1Of } from "../../disk/key-ranges.ts";
 import {
   checkpointed,
   readHasClock,
+  remainingAt,
   type StoredTime,
   versionFor,
   writeStoredTime,
@@ -23,7 +24,8 @@ import type { StoredFeed } from "../../feed/feed.ts";
 import type { ShardFeatures } from "../../state/shard-features.ts";
 import { stateTable } from "../../state/state-tables.ts";
 import type { DeadlineId, Deadlines } from "../deadlines/deadlines.ts";
-import { groupOf, type KeyTable, type StoredRecord } from "./key-table.ts";
+import { groupOf, type StoredRecord } from "./key-record.ts";
+import type { KeyTable } from "./key-table.ts";
 
 /** Maximum number of keys in a TTL group. Must be equal on every replica. */
 export const groupKeysMax = 1000;
@@ -79,7 +81,8 @@ export class TtlGroups {
     this.#options = options;
   }
 
-  keep({ group: name, ttlMs }: GroupKeepCommand): ResultOf<"group_keep"> {
+  /** `remainingMs` is the rest of the time to live, if a restore knows that a part has passed. */
+  keep({ group: name, ttlMs }: GroupKeepCommand, remainingMs = ttlMs): ResultOf<"group_keep"> {
     const found = this.#find(name);
     const { group } = found;
     if (group?.isEnding === true) {
@@ -88,10 +91,10 @@ export class TtlGroups {
     const revision = this.#options.nextRevision();
     const id = group?.id ?? revision;
     const { keys } = group ?? noGroup;
-    const time = { ttlMs, remainingMs: ttlMs, clockMs: null, deadlineRevision: revision };
-    this.#put(found, { id, ...time, isEnding: false, keys });
-    this.#options.deadlines.set(deadlineOf(name), ttlMs, revision);
-    this.#addToFeed(name, revision, time);
+    const restMs = Math.min(ttlMs, remainingMs);
+    const time = this.#options.deadlines.start(deadlineOf(name), revision, ttlMs, restMs);
+    this.#put(found, { id, ttlMs, ...time, deadlineRevision: revision, isEnding: false, keys });
+    this.#addToFeed(name, revision, { ttlMs, remainingMs: ttlMs });
     if (group === null) {
       this.setName(id, name);
     }
@@ -207,6 +210,18 @@ export class TtlGroups {
     return { ttlMs, expiresInMs: deadlines.remainingMs(deadlineOf(name)) ?? ttlMs };
   }
 
+  /** Returns the remaining time of the group with this id at a time of the expiry clock. */
+  restOf(id: Revision, lifeMs: number): number | null {
+    const name = this.nameOf(id);
+    const group = name && this.#find(name).group;
+    return group && Math.min(group.ttlMs, Math.ceil(remainingAt(group, lifeMs)));
+  }
+
+  /** Forgets the groups that queries have read, because a snapshot has replaced the state. */
+  reload(): void {
+    this.#used.clear();
+  }
+
   /** Writes the rows of the changed groups. Must be called at the end of each log entry. */
   endEntry(): void {
     const { store } = this.#options;
@@ -253,15 +268,8 @@ export class TtlGroups {
     }
     const deadlineRevision = nextRevision();
     this.setName(group.id, found.name);
-    this.#put(found, {
-      ...group,
-      remainingMs: 0,
-      clockMs: null,
-      deadlineRevision,
-      isEnding: true,
-      keys: left,
-    });
-    deadlines.set(id, 0, deadlineRevision);
+    const time = deadlines.start(id, deadlineRevision, 0);
+    this.#put(found, { ...group, ...time, deadlineRevision, isEnding: true, keys: left });
   }
 
   /** Records the name of the group with this id. Null forgets it. */

@@ -411,9 +411,9 @@ export class LockTable {
     deadlineRevision: Revision,
     remainingMs = party.ttlMs,
   ): StoredParty {
-    const { owner } = party;
-    this.#options.deadlines.set({ kind, key: name, owner }, remainingMs, deadlineRevision);
-    return { ...party, deadlineRevision, remainingMs, clockMs: null };
+    const of = { kind, key: name, owner: party.owner };
+    const time = this.#options.deadlines.start(of, deadlineRevision, remainingMs);
+    return { ...party, deadlineRevision, ...time };
   }
 
   /** Passes the lock to the next client in the queue, or frees it. */

@@ -15,7 +15,8 @@ import { stateTable } from "../../state/state-tables.ts";
 import type { ShardFeatures } from "../../state/shard-features.ts";
 import { isRewritten } from "../locks/claims.ts";
 import { afterExpiry, afterReport, expiryError } from "./failures.ts";
-import { decodeStoredRecord, type FoundKey, type KeyTable } from "../keys/key-table.ts";
+import { decodeStoredRecord } from "../keys/key-record.ts";
+import type { FoundKey, KeyTable } from "../keys/key-table.ts";
 import type { ClaimState } from "../locks/lock-row.ts";
 import { QueueStart } from "./queue-start.ts";
 import type { LockTable } from "../locks/lock-table.ts";
@@ -84,7 +85,9 @@ export class Queues {
     const claim = { revision: record.modRevision, policy: policy ?? null, lane };
     const stored = features.predates("job_states") ? undefined : claim;
     const token = locks.claim(key, owner, ttlMs, stored);
-    return token === null ? { type: "take_missed" } : { type: "taken", token, ttlMs, record };
+    return token === null
+      ? { type: "take_missed" }
+      : { type: "taken", token, ttlMs, record: keys.timed(record) };
   }
 
   fail({ key, token, error, plan }: FailCommand): ResultOf<"fail"> {
@@ -132,7 +135,7 @@ export class Queues {
       }
       return false;
     }
-    const after = afterExpiry(before, claim, keys.storedRestOf(key, "key"));
+    const after = afterExpiry(before, claim, keys.storedRestOf(key, found.record, "key"));
     this.#rewrite(found, after, after.attempts === before.attempts);
     return true;
   }
@@ -158,8 +161,8 @@ export class Queues {
   /** Ends the delay that began at a revision. The key gets a new revision, for watches. */
   due(key: Uint8Array, revision: Revision): void {
     const { keys, locks, store } = this.#options;
-    if (keys.hasDelay(key, revision)) {
-      const found = keys.find(key);
+    const found = keys.find(key);
+    if (keys.hasDelay(found, revision)) {
       const job = found.record?.job;
       this.#rewrite(found, unlessNew(job && withStart(job)));
       // The holder of a claim may have set the delay. Its end is no write by somebody else.

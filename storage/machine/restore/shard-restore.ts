@@ -16,7 +16,8 @@ import {
 } from "../../commands/restore-commands.ts";
 import { soleRow, stateTable } from "../../state/state-tables.ts";
 import type { Idempotency } from "../../retries/idempotency.ts";
-import { type FoundKey, groupOf, type StoredRecord } from "../keys/key-table.ts";
+import { groupOf, type StoredRecord } from "../keys/key-record.ts";
+import type { FoundKey } from "../keys/key-table.ts";
 import type { ShardFeatures } from "../../state/shard-features.ts";
 import type { TtlGroups } from "../keys/ttl-groups.ts";
 import { chunksOf } from "../../commands/large-manifest.ts";
@@ -303,7 +304,7 @@ export class ShardRestore {
       if (this.#isLost(each, command)) {
         return { ...counts, isLost: true };
       }
-      const found = this.#options.keys.find(each.key);
+      const found = this.#options.keys.findToWrite(each.key);
       const { record } = found;
       readBytes += record?.value.length ?? 0;
       const mends = record !== null && isIncomplete(record, command) && hasContent(record, each);
@@ -350,20 +351,17 @@ export class ShardRestore {
     // If only the time to live differs, the chunks of the backup were not sent.
     const { record } = found;
     const { large } = record !== null && !mends && hasContent(record, restored) ? record : restored;
-    keys.put(found, { value, contentType, large, job, ttlMs, revision, firstVersion });
+    const remainingMs = time?.remainingMs;
+    keys.put(found, { value, contentType, large, job, ttlMs, remainingMs, revision, firstVersion });
     this.#movedLocks.loaded(key, revision);
-    if (!joins && time !== null) {
-      keys.checkpoint(key, revision, { remainingMs: time.remainingMs, clockMs: null });
-    }
     return joins || group === null;
   }
 
   /** Creates a TTL group. An existing group gets the time only if `replaces` is true. */
   #keepGroup(group: Uint8Array, { ttlMs, remainingMs }: RestoredTime, replaces: boolean): void {
-    const { groups, store } = this.#options;
+    const { groups } = this.#options;
     if (replaces || !groups.has(group)) {
-      groups.keep({ type: "group_keep", group, ttlMs });
-      groups.checkpoint(group, store.revision, { remainingMs, clockMs: null });
+      groups.keep({ type: "group_keep", group, ttlMs }, remainingMs);
     }
   }
 

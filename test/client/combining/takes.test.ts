@@ -138,7 +138,7 @@ for (const [how, lose] of Object.entries({
       [1, 1],
     );
     await Promise.all(jobs.map((job) => job.finish()));
-    server.service.advance(60_000);
+    await server.service.advance(60_000);
     assert.equal(await client.count({ prefix: "" }), 0);
   });
 }

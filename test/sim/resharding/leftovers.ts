@@ -1,7 +1,7 @@
 import { isDeepStrictEqual } from "node:util";
 import { arcsOf } from "../../../cluster/sharding/arcs.ts";
 import type { ClusterNode } from "../../../server/node/cluster-node.ts";
-import { decodeStoredRecord, groupOf } from "../../../storage/machine/keys/key-table.ts";
+import { decodeStoredRecord, groupOf } from "../../../storage/machine/keys/key-record.ts";
 import { answersOfRow } from "../../../storage/retries/answer-rows.ts";
 import { StateDigest } from "../../../storage/disk/digest.ts";
 import type { FrozenState } from "../../../storage/state/frozen-state.ts";

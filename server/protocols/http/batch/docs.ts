@@ -1,9 +1,11 @@
 import { revisionSchema, Type } from "../../../../cluster/documents/schema.ts";
 import { stateLimits } from "../../../../storage/state/state-limits.ts";
 import {
+  expiresInSchema,
   keySchema,
   liveRecordSchema,
   previousOmittedSchema,
+  recordOmittedSchema,
   recordSchema,
   versionSchema,
 } from "../forms/json-values.ts";
@@ -27,7 +29,12 @@ const changed = {
   version: Type.Optional(versionSchema),
   value: Type.Optional(Type.String("The number after an increment.")),
   value_bytes: Type.Optional(Type.Integer("The length after an append.")),
+  expires_in_ms: expiresInSchema,
+  touched: Type.Optional(Type.Boolean("Whether the key of a touch exists.")),
+  ttl_ms: Type.Optional(Type.Nullable(Type.Integer())),
   previous: Type.Optional(nullableRecord),
+  previous_omitted: previousOmittedSchema,
+  record_omitted: recordOmittedSchema,
 };
 
 /** Describes POST /v1/batch for OpenAPI. */
@@ -66,7 +73,6 @@ export function batchDocs(form: AnyQueryForm): RouteDocs {
                 ...keySchema,
                 ...changed,
                 record: Type.Optional(liveRecordSchema),
-                previous_omitted: previousOmittedSchema,
               },
               { additionalProperties: true },
             ),
@@ -126,10 +132,6 @@ export function txnDocs(form: AnyQueryForm): RouteDocs {
               ...keySchema,
               ...changed,
               record: Type.Optional(nullableRecord),
-              previous_omitted: previousOmittedSchema,
-              record_omitted: Type.Optional(
-                Type.Boolean("`record` was not kept for a retry: it is too large."),
-              ),
             }),
           ),
         }),

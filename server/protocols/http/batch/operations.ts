@@ -18,7 +18,7 @@ import {
 } from "../forms/delay.ts";
 import { jobStateSchema } from "../forms/json-values.ts";
 import { parseTtl, ttlForm, ttlPattern, mistakeText, ttlExcess } from "../forms/duration.ts";
-import { conditionFor } from "../forms/kept-ttl.ts";
+import { conditionFor, touchTtlOf } from "../forms/kept-ttl.ts";
 import { jsonKeyOf, jsonValueOf, revisionOf, valueMembers } from "../forms/json-input.ts";
 
 const keyMembers = {
@@ -83,6 +83,16 @@ const appendSchema = Type.Object(
   },
   strict,
 );
+const touchSchema = Type.Object(
+  {
+    op: Type.Literal("touch"),
+    ...keyMembers,
+    ttl: Type.String({ pattern: ttlPattern, description: "A duration such as 30s, or none." }),
+    record: Type.Optional(Type.Boolean("Return the record.")),
+    ...preconditionMembers,
+  },
+  strict,
+);
 
 /** Schema of one operation of a batch or transaction. */
 export const operationSchema = Type.Unsafe<
@@ -91,11 +101,12 @@ export const operationSchema = Type.Unsafe<
   | Static<typeof deleteSchema>
   | Static<typeof incrementSchema>
   | Static<typeof appendSchema>
+  | Static<typeof touchSchema>
 >({
   type: "object",
   discriminator: { propertyName: "op" },
   required: ["op"],
-  oneOf: [getSchema, putSchema, deleteSchema, incrementSchema, appendSchema],
+  oneOf: [getSchema, putSchema, deleteSchema, incrementSchema, appendSchema, touchSchema],
 });
 /** An operation as it is written in JSON. */
 export type JsonOperation = Static<typeof operationSchema>;
@@ -152,6 +163,15 @@ export function operationOf(
         value: jsonValueOf(json, where),
         contentType: contentTypeOf(json, where),
         ...updateOf(json, where),
+      };
+    case "touch":
+      return {
+        type: "touch",
+        key,
+        ttlMs: touchTtlOf(ttlOf(json.ttl, where), `the ttl of ${where}`),
+        condition: conditionOf(json, where),
+        fence: null,
+        ...(json.record === true && { wantRecord: true }),
       };
   }
 }

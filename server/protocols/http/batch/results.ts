@@ -1,11 +1,12 @@
 import type { TransactionOperationResult } from "../../../../storage/commands/commands.ts";
+import { recordIn } from "../../../../storage/commands/outcome-codec.ts";
 import type { BatchResult } from "../../../data/keyspace/batch.ts";
 import type { Operation } from "../../../data/keyspace/operations.ts";
 import type { CommandAnswer } from "../../../data/keyspace/results.ts";
 import {
   jsonKey,
-  jsonLiveRecord,
   jsonRecord,
+  jsonTouch,
   jsonUpdate,
   jsonWrite,
   transactionId,
@@ -19,12 +20,14 @@ export function jsonBatchResult(each: BatchResult, requestId: string): object {
     return { op, ...jsonKey(key), ...problemOf(each.error, requestId) };
   }
   if (each.type === "read") {
-    return { op, status: 200, ...jsonKey(key), record: jsonLiveRecord(each.record) };
+    const record = jsonRecord(each.record);
+    const item = { ...record, expires_in_ms: record.expires_in_ms ?? null };
+    return { op, status: 200, ...jsonKey(key), record: item };
   }
   const { operation, result, isAbridged } = each;
   return {
     op,
-    status: result.type !== "delete" && result.created ? 201 : 200,
+    status: "created" in result && result.created ? 201 : 200,
     ...jsonKey(key),
     revision: String(result.revision),
     ...jsonChange(operation, result, isAbridged),
@@ -40,6 +43,9 @@ export function jsonTransaction(
   const revision = String(value.result.revision);
   const jsonResult = (operation: Operation, result: TransactionOperationResult): object => {
     const head = { op: operation.type, ...jsonKey(operation.key) };
+    if (result.type === "not_found") {
+      return { ...head, touched: false };
+    }
     if (result.type !== "get") {
       return { ...head, revision, ...jsonChange(operation, result, value.isAbridged) };
     }
@@ -50,7 +56,7 @@ export function jsonTransaction(
   // A fence may have added an operation at the end. Its result is not part of the answer.
   const asked = results.flatMap((result, at) => (ran[at] ? jsonResult(ran[at], result) : []));
   const hasChanged = results.some((each) =>
-    each.type === "delete" ? each.deleted : each.type !== "get",
+    each.type === "delete" ? each.deleted : each.type === "put" || each.type === "update",
   );
   const id = hasChanged ? { transaction_id: transactionId(shard, value.result.revision) } : {};
   return { succeeded, revision, shard, shards, ...id, results: asked };
@@ -58,20 +64,19 @@ export function jsonTransaction(
 
 /** Returns the size in bytes of the value in a result. */
 export function valueBytesOf(result: TransactionOperationResult): number {
-  if (result.type === "update") {
-    return result.value.length;
-  }
-  const record = result.type === "get" ? result.record : result.previous;
-  return record?.value.length ?? 0;
+  return (result.type === "update" ? result : recordIn(result))?.value.length ?? 0;
 }
 
 function jsonChange(
   operation: Operation,
-  result: Exclude<TransactionOperationResult, { type: "get" }>,
+  result: Exclude<TransactionOperationResult, { type: "get" | "not_found" }>,
   isAbridged: boolean,
 ): object {
   if (result.type === "update") {
     return jsonUpdate(operation.type === "append" ? "append" : "increment", result);
+  }
+  if (result.type === "touch") {
+    return { touched: true, ...jsonTouch(result, isAbridged && "wantRecord" in operation) };
   }
   const wantPrevious = "wantPrevious" in operation && operation.wantPrevious;
   return {

@@ -5,10 +5,12 @@ import {
   groupTtlMs,
   type KeyMetadata,
   type KeyRecord,
+  type Touched,
   type TransactionOperationResult,
+  type Update,
 } from "../../../../storage/commands/commands.ts";
 import type { LargeValue } from "../../../../storage/commands/large-manifest.ts";
-import type { LiveRecord, ScanItem } from "../../../../storage/commands/queries.ts";
+import type { ScanItem } from "../../../../storage/commands/queries.ts";
 
 /** Converts a value to JSON: to text if it is UTF-8, otherwise to base64. */
 export function jsonValue(value: Uint8Array): { value: string; encoding: "utf8" | "base64" } {
@@ -57,22 +59,18 @@ function jsonContent({ value, large }: KeyRecord, withValue: boolean) {
   return withValue ? jsonValue(value) : {};
 }
 
-/** Converts the value and the metadata of a key to JSON. */
+/** Converts the value and the metadata of a key to JSON. A large value has size and digest. */
 export function jsonRecord(record: KeyRecord) {
-  return { ...jsonContent(record, true), ...jsonMetadata(record) };
+  return { ...jsonContent(record, true), ...jsonMetadata(record), ...jsonExpiry(record) };
 }
 
-/** Converts a key and its remaining time to live to JSON. A large value has size and digest. */
-export function jsonLiveRecord(record: LiveRecord) {
-  return {
-    ...jsonContent(record, true),
-    ...jsonMetadata(record),
-    expires_in_ms: record.expiresInMs === null ? null : Math.ceil(record.expiresInMs),
-  };
+/** Converts a remaining time to live to JSON, if there is one. */
+export function jsonExpiry({ expiresInMs }: Pick<KeyRecord, "expiresInMs">) {
+  return typeof expiresInMs === "number" ? { expires_in_ms: Math.ceil(expiresInMs) } : {};
 }
 
 /**
- * Returns the JSON of a key in a list, with the members of `jsonKey` and `jsonLiveRecord`. It
+ * Returns the JSON of a key in a list, with the members of `jsonKey` and `jsonRecord`. It
  * builds the text by hand, because a list can have thousands of keys.
  */
 export function itemText({ key, record, group }: ScanItem, withValue: boolean): string {
@@ -141,15 +139,19 @@ export function jsonWrite(
 }
 
 /** Converts the result of an increment (`value`) or of an append (`value_bytes`) to JSON. */
-export function jsonUpdate(
-  type: "increment" | "append",
-  { created, version, value }: { created: boolean; version: number; value: Uint8Array },
-): object {
+export function jsonUpdate(type: "increment" | "append", update: Update): object {
+  const { created, version, value } = update;
   const text = asBuffer(value).toString("latin1");
   // The length is empty for a client that may not read the key.
   const length = text === "" ? {} : { value_bytes: Number(text) };
-  const now = type === "increment" ? { value: text } : length;
+  const now = type === "increment" ? { value: text, ...jsonExpiry(update) } : length;
   return { created, version: String(version), ...now };
+}
+
+/** Converts the result of a touch to JSON. `isOmitted`: its record was asked for, but too large. */
+export function jsonTouch({ revision, ttlMs, record }: Touched, isOmitted: boolean): object {
+  const content = isOmitted ? { record_omitted: true } : record && { record: jsonRecord(record) };
+  return { revision: String(revision), ttl_ms: ttlMs, ...content };
 }
 
 function asBuffer(bytes: Uint8Array): Buffer {
@@ -191,12 +193,14 @@ export const keySchema = {
   key: Type.Optional(Type.String("The key, if it is UTF-8.")),
   key64: Type.Optional(Type.String("The bytes of the key in base64url, if it is not UTF-8.")),
 };
+/** Schema of the member of `jsonExpiry`. */
+export const expiresInSchema = Type.Optional(Type.Integer());
 /**
  * Schema of the result of `jsonRecord`. `value` is required, as in all releases. So a client that
  * validates answers fails at a large value, instead of taking it for an empty one.
  */
 export const recordSchema = Type.Object(
-  { ...valueSchema, large: largeSchema, ...metadataSchema },
+  { ...valueSchema, large: largeSchema, ...metadataSchema, expires_in_ms: expiresInSchema },
   {
     title: "Record",
     description: "A record with `large` is an exception: it has no `value` and no `encoding`.",
@@ -210,6 +214,10 @@ export const previousSchema = Type.Optional(Type.Nullable(recordSchema));
  */
 export const previousOmittedSchema = Type.Optional(
   Type.Boolean("`previous` was asked for and is left out: it is too large."),
+);
+/** Like `previousOmittedSchema`, for `record`. */
+export const recordOmittedSchema = Type.Optional(
+  Type.Boolean("`record` is left out: it is too large for this answer."),
 );
 /** Returns the schema of the result of `jobJson`. */
 export function jobStateSchema(description: string) {

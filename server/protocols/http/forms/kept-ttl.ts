@@ -22,3 +22,14 @@ export function conditionFor(
   }
   return condition ?? { type: "present" };
 }
+
+/** Returns the time to live of a touch. Throws if it is one that only writes can have. */
+export function touchTtlOf(ttl: TtlChange | undefined, name: string): number | null {
+  if (ttl !== null && typeof ttl !== "number") {
+    throw new ServiceError(
+      "bad_request",
+      `touch needs a duration such as 30s, or none, as ${name}`,
+    );
+  }
+  return ttl;
+}

@@ -31,7 +31,8 @@ export function admissionKindOf({ method = "", url = "" }: Head, route: string):
   if (/[?&]wait=/.test(url)) {
     return "waiting";
   }
-  return method === "POST" && /[?&]op=(acknowledge|touch)\b/.test(url) ? "keeping" : "short";
+  const isKeeping = /[?&]op=(acknowledge|touch)\b/.test(url) && !/[?&]record\b/.test(url);
+  return method === "POST" && isKeeping ? "keeping" : "short";
 }
 
 function paymentOf(meter: UserMeter, { method = "", url = "" }: Head, route: string): Payment {
@@ -43,7 +44,9 @@ function paymentOf(meter: UserMeter, { method = "", url = "" }: Head, route: str
     return parameterOf(query, "wait") ? "unless_idle" : "at_once";
   }
   const operation = route.startsWith("/v1/kv") && parameterOf(query, "op");
-  const isFree = operation === "acknowledge" || (operation === "touch" && meter.takeTouch());
+  // A touch that returns its key is a read.
+  const isRenewal = operation === "touch" && parameterOf(query, "record") === null;
+  const isFree = operation === "acknowledge" || (isRenewal && meter.takeTouch());
   return isFree ? "free" : "at_once";
 }
 

@@ -1,11 +1,14 @@
 import { revisionSchema, Type } from "../../../../cluster/documents/schema.ts";
 import { stateLimits } from "../../../../storage/state/state-limits.ts";
 import {
+  expiresInSchema,
   keySchema,
   largeSchema,
   liveRecordSchema,
   previousOmittedSchema,
   previousSchema,
+  recordOmittedSchema,
+  recordSchema,
   versionSchema,
 } from "../forms/json-values.ts";
 import type { WriteForms } from "./writes.ts";
@@ -84,7 +87,10 @@ const updateSchema = Type.Object({
   ...Type.Partial(Type.Object(changed)).properties,
   value: Type.Optional(Type.String()),
   value_bytes: Type.Optional(Type.Integer()),
+  expires_in_ms: expiresInSchema,
   ttl_ms: Type.Optional(Type.Nullable(Type.Integer())),
+  record: Type.Optional(recordSchema),
+  record_omitted: recordOmittedSchema,
   acknowledged: Type.Optional(Type.Boolean()),
 });
 
@@ -325,16 +331,16 @@ function postDocs(forms: WriteForms): RouteDocs {
     id: "updateKey",
     summary: "Append to a value, increment a number, or set a time to live",
     description:
-      "op=increment adds ?by= to a decimal integer; op=append adds the body to the value; op=touch sets a new ?ttl=; op=acknowledge tells that the answer to the Idempotency-Key has arrived, and makes room for new ones.",
+      "op=increment adds ?by= to a decimal integer; op=append adds the body to the value; op=touch sets a new ?ttl=, and returns the key with ?record=true; op=acknowledge tells that the answer to the Idempotency-Key has arrived, and makes room for new ones.",
     tags,
-    query: forms.increment,
+    query: queryForm({ ...forms.increment.parameters, ...forms.touch.parameters }),
     required: ["op"],
     headers: writeHeaders,
     example: { key: "greeting", op: "append" },
     body: ", and more",
     responses: {
       200: json(
-        "What the key holds now: `value` after increment, `value_bytes` after append.",
+        "What the key holds now: `value` and any `expires_in_ms` after increment, `value_bytes` after append.",
         updateSchema,
       ),
       201: json("Created by increment or append.", updateSchema),

@@ -10,12 +10,18 @@ import { ServiceError } from "../../../base/api/errors.ts";
 import { conditionOf, fenceOf, idempotencyKeyOf, idempotencyOf } from "../forms/conditions.ts";
 import { parseTtl, ttlForm, ttlPattern, ttlExcess } from "../forms/duration.ts";
 import { hasDigest, wantsDigest } from "../forms/digests.ts";
-import { jsonKey, jsonLarge, jsonValue, type LargeSummary } from "../forms/json-values.ts";
+import {
+  jsonKey,
+  jsonLarge,
+  jsonTouch,
+  jsonValue,
+  type LargeSummary,
+} from "../forms/json-values.ts";
 import { previousMember, sendChange } from "./answers.ts";
 import type { CommandRequest } from "../../../data/keyspace/operations.ts";
 import type { CommandAnswer } from "../../../data/keyspace/results.ts";
 import { queryForm, switchParameter, textParameter, type Parameter } from "../forms/query.ts";
-import { conditionFor } from "../forms/kept-ttl.ts";
+import { conditionFor, touchTtlOf } from "../forms/kept-ttl.ts";
 import type { KeyReply, HttpKeyRequest } from "./key-request.ts";
 import {
   callOf,
@@ -89,7 +95,12 @@ export function writeForms(kit: RouteKit) {
     delete: queryForm({ ...common, previous }),
     increment: queryForm({ ...common, op: operation, ttl, by: byParameter() }),
     append: queryForm({ ...common, op: operation, ttl }),
-    touch: queryForm({ ...common, op: operation, ttl }),
+    touch: queryForm({
+      ...common,
+      op: operation,
+      ttl,
+      record: switchParameter("With touch: also return the record."),
+    }),
     acknowledge: queryForm({ ...common, op: operation }),
   };
 }
@@ -229,10 +240,11 @@ export async function increment(kit: RouteKit, write: WriteOf<"increment">): Pro
     fence: fenceOf(request.headers),
   });
   const { result } = served.value;
+  const expiry = result.expiresInMs === undefined ? "" : `,"expires_in_ms":${result.expiresInMs}`;
   sendChange(request, reply, served, {
     status: result.created ? 201 : 200,
     etag: result.revision,
-    body: `{${changeMembers(result)},"value":"${jsonValue(result.value).value}"}\n`,
+    body: `{${changeMembers(result)},"value":"${jsonValue(result.value).value}"${expiry}}\n`,
   });
 }
 
@@ -263,21 +275,19 @@ export async function append(kit: RouteKit, write: WriteOf<"append">): Promise<v
 export async function touch(kit: RouteKit, write: WriteOf<"touch">): Promise<void> {
   const { request, reply, key, form } = write;
   refuseBody(request.body, "touch");
-  if (form.ttl === undefined || (form.ttl !== null && typeof form.ttl !== "number")) {
-    throw new ServiceError("bad_request", "touch needs ?ttl=, a duration such as 30s, or none");
-  }
   const served = await execute(kit, write, {
     type: "touch",
     key,
-    ttlMs: form.ttl,
+    ttlMs: touchTtlOf(form.ttl, "?ttl="),
     condition: conditionOf(request.headers),
     fence: fenceOf(request.headers),
+    ...(form.record && { wantRecord: true }),
   });
-  const { revision, ttlMs } = served.value.result;
+  const { result, isAbridged } = served.value;
   sendChange(request, reply, served, {
     status: 200,
-    etag: revision,
-    body: `{"revision":"${revision}","ttl_ms":${ttlMs}}\n`,
+    etag: result.revision,
+    body: `${JSON.stringify(jsonTouch(result, isAbridged))}\n`,
   });
 }
 

@@ -47,8 +47,8 @@ const sizes = {
   largest_value_bytes: sizeParameter("value"),
   large_value_bytes: sizeParameter("large value", 2 ** 40),
   disk_bytes: roomParameter("Disk space that one copy of the backup's data needs"),
-  ttl_count: roomParameter("Number of TTL groups and of keys with their own time to live"),
-  ttl_key_bytes: roomParameter("Size of the names of these groups and keys"),
+  ttl_count: roomParameter("Number of TTL groups"),
+  ttl_key_bytes: roomParameter("Size of the names of these groups"),
 };
 
 const administratorHash = textParameter({
