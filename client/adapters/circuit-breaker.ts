@@ -14,9 +14,9 @@ interface Wait {
 const checkMs = 100;
 const probeMs = 500;
 /** Long enough for an election, and for the client to give up on one node. */
-const silenceMsDefault = 3000;
-/** Time for which one failed probe counts as evidence of an outage. */
-const outageMs = 2000;
+export const silenceMsDefault = 3000;
+/** Time for which one failure counts as evidence of an outage. */
+export const outageMs = 2000;
 
 /**
  * Fails calls early while the cluster does not answer. A short `timeout` would also fail large

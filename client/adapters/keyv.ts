@@ -15,14 +15,15 @@ import {
   type AdapterOptions,
 } from "./shared.ts";
 import { Flights, type PendingCall } from "./flights.ts";
+import { givingUpAtOverload } from "./overload.ts";
 
 type Client = Pick<FlotillaClient, "get" | "put" | "delete" | "deletePrefix" | "list">;
 
 /** Options of a store for Keyv. The default prefix is `cache/`. */
 export interface KeyvFlotillaOptions extends AdapterOptions {
   /**
-   * Calls fail when the cluster has not answered for this time, or at the client's own `timeout`.
-   * The default is 3 s, or about half a second if no node accepts a connection.
+   * Calls fail when the cluster has been silent or overloaded for this time, or at the client's own
+   * `timeout`. The default is 3 s, or about half a second if no node accepts a connection.
    */
   readonly timeout?: Duration | undefined;
 }
@@ -76,7 +77,7 @@ export class KeyvFlotilla {
     if (timeoutMs === 0) {
       throw new RangeError("the timeout of the store must be above 0");
     }
-    this.#client = client;
+    this.#client = givingUpAtOverload(client, timeoutMs);
     this.#prefix = prefixOf(options, "cache/");
     this.#flights = new Flights(client, (key, calls) => this.#run(key, calls), keysMax);
     this.#breaker = new CircuitBreaker(client, timeoutMs);

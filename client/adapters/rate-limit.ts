@@ -12,6 +12,7 @@ import {
   type Callback,
 } from "./shared.ts";
 import { Flights, type PendingCall } from "./flights.ts";
+import { givingUpAtOverload } from "./overload.ts";
 
 type Client = Pick<FlotillaClient, "get" | "increment" | "txn">;
 
@@ -68,7 +69,8 @@ export function rateLimitStore(
   checkArguments(client, ["get", "increment", "txn"], options);
   const prefix = prefixOf(options, "rate-limits/");
   const names = new Set<string>();
-  const flights = new Flights<Call, Count>(client, (key, calls) => run(client, key, calls));
+  const impatient = givingUpAtOverload(client);
+  const flights = new Flights<Call, Count>(client, (key, calls) => run(impatient, key, calls));
   const breaker = new CircuitBreaker(client);
   return class Store implements RateLimitStore {
     readonly #settings: Settings;

@@ -17,6 +17,7 @@ import {
   type Callback,
 } from "./shared.ts";
 import { Flights, type PendingCall } from "./flights.ts";
+import { givingUpAtOverload } from "./overload.ts";
 
 type Client = Pick<FlotillaClient, "get" | "put" | "cas" | "delete"> &
   Partial<Pick<FlotillaClient, "list">>;
@@ -152,7 +153,7 @@ class Sessions {
 
   constructor(client: Client, options: SessionStoreOptions) {
     checkArguments(client, ["get", "put", "cas", "delete"], options, ["prefix", "ttl"]);
-    this.#client = client;
+    this.#client = givingUpAtOverload(client);
     this.#flights = new Flights(client, (key, calls) => this.#runBatch(key, calls));
     this.#prefix = prefixOf(options, "sessions/");
     this.#ttlMs = milliseconds(options.ttl ?? "1d");

@@ -17,7 +17,7 @@ import {
   type Duration,
   type Timer,
 } from "../base/time.ts";
-import { Backoff } from "./backoff.ts";
+import { Backoff, givesUpOption, type HiddenOptions } from "./backoff.ts";
 import { Cohorts, type Cohort } from "./cohort.ts";
 import { ClusterTransport } from "./cluster-transport.ts";
 import { AttemptTimeout, type CallBounds } from "./combining/attempt-limit.ts";
@@ -135,6 +135,8 @@ export interface ApiAnswer {
   readonly followsLostAnswer?: boolean;
   header(name: string): string | null;
 }
+
+type AllOptions = WriteOptions & HiddenOptions;
 
 /** The facts about a call that outlast its attempts. */
 interface CallState {
@@ -325,7 +327,7 @@ export class Caller {
     }
   }
 
-  async #tryNodes(request: ApiRequest, options: WriteOptions, call: CallState): Promise<ApiAnswer> {
+  async #tryNodes(request: ApiRequest, options: AllOptions, call: CallState): Promise<ApiAnswer> {
     const { deadlineMs, lastStartMs } = timesOf(request, options.timeout ?? this.timeoutMs);
     const isWrite = request.kind === "write";
     const { cohort } = this;
@@ -333,7 +335,7 @@ export class Caller {
     let signal = options.signal ?? undefined;
     const signals = (): AbortSignal[] => (signal === undefined ? [closing] : [signal, closing]);
     const waitEndMs = request.waitMs ? now() + request.waitMs : null;
-    const backoff = new Backoff(this.endpoints, waitEndMs, this.givesUp);
+    const backoff = new Backoff(this.endpoints, waitEndMs, this.givesUp, options[givesUpOption]);
     const choose = () => backoff.choose(request.key ?? null, request.isLocal);
     let mayCombine = this.combines && request.combine !== undefined;
     let failure: FailureDetails | null = null;
