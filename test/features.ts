@@ -59,7 +59,7 @@ export const features: Readonly<Record<string, Feature>> = {
   typescript: { pattern: /^client\//, gate: ["client/applications"] },
   python: { pattern: /python/, gate: ["python/python"] },
   dashboard: { pattern: /dashboard|page\b|pages\b|sign-in/, gate: ["e2e/dashboard"] },
-  monitoring: { pattern: /^ops\/|^health\//, gate: ["ops/deploy"] },
+  monitoring: { pattern: /^ops\/|^health\//, gate: ["ops/deploy", "health/limit-reached"] },
   service: { pattern: /daemon|settings-file|log-lines|^linux\//, gate: ["e2e/settings-file"] },
   processes: { pattern: /processes/, gate: ["e2e/processes"] },
   chart: { pattern: /kubernetes|pod-/, gate: ["kubernetes/chart"] },

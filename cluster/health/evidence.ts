@@ -135,6 +135,8 @@ export interface NodeFacts {
   readonly slowSyncMs?: number;
   /** Users that it has limited during the last minute. */
   readonly limitedUsers?: readonly string[];
+  /** The limits at which its clients keep being refused. */
+  readonly reachedLimits?: readonly ReachedLimit[];
   /** Shards of which it should have a replica, and has no complete one. */
   readonly incompleteShards: readonly number[];
   /** Ids of the processes of its `--processes` that have yet to join. */
@@ -145,6 +147,14 @@ export interface NodeFacts {
   readonly issuers?: readonly IssuerFacts[];
   /** Whether it refuses clients because of `--revocation-delay-max`. */
   readonly isAccessLapsed?: boolean;
+}
+
+/** A limit that all clients share, and at which requests keep being refused. */
+export interface ReachedLimit {
+  /** A name of `sharedLimits`, or one that only a newer release knows. */
+  readonly limit: string;
+  /** The shard that has refused last. Absent if the node itself has refused. */
+  readonly shard?: number | undefined;
 }
 
 /** A replica whose log entry has thrown an exception. */

@@ -21,6 +21,7 @@ import { backupRules } from "./backup-findings.ts";
 import { copiesOf, type NamespaceUsage, type NodeFacts, type ShardState } from "./evidence.ts";
 import { contentOf, shardNames, sizeText, timeText } from "./format.ts";
 import { haltRules } from "./halt-findings.ts";
+import { limitRules } from "./limit-findings.ts";
 import { oldCopyAdvice, startedFromCopies } from "./old-copies.ts";
 import { type FindingRule, when } from "./rule.ts";
 import { disagreements, sidesOf, type Situation } from "./situation.ts";
@@ -201,6 +202,7 @@ export const rules = {
         freeSpaceAdvice(situation),
       ]),
   },
+  ...limitRules,
   repair_blocked: {
     level: "problem",
     meaning: "A node has a damaged file, and a shard cannot do without the node during the repair",

@@ -96,7 +96,7 @@ export function tooMuchQueued(shard: ShardId): ServiceError {
   return new ServiceError(
     "overloaded",
     `shard ${shard} has too much work queued (see --inflight-requests-max and --memory-budget); nothing was done`,
-    { shard, retryAfterMs },
+    { shard, retryAfterMs, limit: "queue" },
   );
 }
 
@@ -104,7 +104,7 @@ export function tooMuchQueued(shard: ShardId): ServiceError {
 export function tooManyTransactions(shard: ShardId): ServiceError {
   const { openTransactionsMax, preparedBytesMax } = stateLimits;
   const detail = `shard ${shard} has too many open transactions: it may have up to ${openTransactionsMax}, with ${preparedBytesMax} bytes together; nothing was done`;
-  return new ServiceError("overloaded", detail, { shard, retryAfterMs });
+  return new ServiceError("overloaded", detail, { shard, retryAfterMs, limit: "transactions" });
 }
 
 /** Returns the error for a command that was refused because its deadline would need memory. */
@@ -112,7 +112,7 @@ function tooManyDeadlines(shard: ShardId, bytesMax: number): ServiceError {
   return new ServiceError(
     "overloaded",
     `the leader of shard ${shard} has no memory for more keys and locks that expire: ${limitText("deadlines", bytesMax)}; nothing was done: wait until some expire, delete some, or raise --memory-budget`,
-    { shard, retryAfterMs },
+    { shard, retryAfterMs, limit: "deadlines" },
   );
 }
 
@@ -155,7 +155,7 @@ export function overloadOf(shard: ShardId, reason: string): ServiceError {
   }
   if (reason.startsWith(atLimit)) {
     const detail = `another node has refused the request for shard ${shard}: ${reason.slice(atLimit.length)}`;
-    return new ServiceError("overloaded", detail, { shard, retryAfterMs });
+    return new ServiceError("overloaded", detail, { shard, retryAfterMs, limit: "forwarded" });
   }
   if (reason === "disk") {
     return diskFull(shard);
@@ -177,7 +177,7 @@ export function overloadOf(shard: ShardId, reason: string): ServiceError {
 /** Returns the error for a read that was refused because the queue of its shard is full. */
 export function tooManyReads(shard: ShardId): ServiceError {
   const detail = `too many reads wait on shard ${shard} (see --inflight-requests-max)`;
-  return new ServiceError("overloaded", detail, { shard, retryAfterMs });
+  return new ServiceError("overloaded", detail, { shard, retryAfterMs, limit: "queue" });
 }
 
 /**

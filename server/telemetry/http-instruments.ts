@@ -1,3 +1,4 @@
+import { type SharedLimit, sharedLimits } from "../../cluster/health/limit-findings.ts";
 import type { Budget } from "../base/budget/budget.ts";
 import { requestSeconds } from "./buckets.ts";
 import type { MetricDeclarations } from "./declarations.ts";
@@ -6,6 +7,8 @@ import type { MetricDeclarations } from "./declarations.ts";
 interface HttpParts {
   readonly budget: Budget;
 }
+
+const limitNames = Object.keys(sharedLimits) as SharedLimit[];
 
 /** Declares the metrics of requests over HTTP, and of calls to the etcd ports. */
 export function declareHttp(declare: MetricDeclarations<{ readonly parts: HttpParts }>) {
@@ -46,6 +49,12 @@ export function declareHttp(declare: MetricDeclarations<{ readonly parts: HttpPa
       "http_rejected_total",
       "Requests refused before processing, by error code: the node has reached a limit, the client lacks the right or the node cannot confirm it, or the request is not valid HTTP.",
       ["code"],
+    ),
+    limitRefusals: declare.computed(
+      "limit_refusals_total",
+      "Operations and connections of this node's clients that were refused at a limit that all clients share.",
+      ["limit"],
+      ({ parts: { budget } }) => limitNames.map((name) => [name, budget.refusals.totalOf(name)]),
     ),
     httpConnectionsCut: declare.counter(
       "http_connections_cut_total",

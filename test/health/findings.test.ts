@@ -455,6 +455,16 @@ const cases: Record<string, [Scene, string, RegExp?, RegExp?]> = {
   "an expired certificate": [{ facts: { certificateMs: -1 } }, "warning certificate_expired"],
   "lapsed users": [{ facts: { isAccessLapsed: true } }, "healthy access_lapsed", /n2 serves no/],
   "a limited user": [{ facts: { limitedUsers: ["shop"] } }, "healthy user_limited", /of shop have/],
+  "a limit of a node": [
+    { facts: { reachedLimits: [{ limit: "connections" }] } },
+    "warning limit_reached",
+    /limit of n2: the number of connections.*ulimit/,
+  ],
+  "a limit of the leader of a shard, and one of a newer release": [
+    { facts: { reachedLimits: [{ limit: "deadlines", shard: 1 }, { limit: "constructor" }] } },
+    "warning limit_reached limit_reached",
+    /of shard 1 on n1: the memory for deadlines.*of n2: constructor.*newest release/s,
+  ],
   "an issuer that is down, and that only one node has": [
     {
       facts: {

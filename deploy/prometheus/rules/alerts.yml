@@ -435,6 +435,15 @@ groups:
           summary: "Shards store no writes, because disks hang"
           description: "`flotilla status` names the nodes."
           runbook: '{{ or $externalLabels.flotilla_url "http://localhost:8080" | reReplaceAll "/$" "" }}/docs/troubleshooting.md#flotillawritesstalled'
+      - alert: FlotillaLimitReached
+        expr: max by (job, namespace, cluster) (flotilla_health_findings{code="limit_reached"}) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Requests keep being refused at a limit"
+          description: "`flotilla status` names the limit and the next step."
+          runbook: '{{ or $externalLabels.flotilla_url "http://localhost:8080" | reReplaceAll "/$" "" }}/docs/troubleshooting.md#flotillalimitreached'
       - alert: FlotillaRestoreIncomplete
         expr: max by (job, namespace, cluster) (flotilla_health_findings{code="restore_incomplete"}) > 0
         for: 1h

@@ -155,6 +155,24 @@ tests:
               summary: "Shards store no writes, because disks hang"
               description: "`flotilla status` names the nodes."
               runbook: http://localhost:8080/docs/troubleshooting.md#flotillawritesstalled
+  - name: limit_reached fires on any node after 1m, and ends with the finding
+    interval: 1m
+    input_series:
+      - series: flotilla_health_findings{job="flotilla",instance="n1",code="limit_reached"}
+        values: 0 1x3 0x5
+      - series: flotilla_health_findings{job="flotilla",instance="n2",code="limit_reached"}
+        values: 0x10
+    alert_rule_test:
+      - { eval_time: 90s, alertname: FlotillaLimitReached }
+      - eval_time: 2m
+        alertname: FlotillaLimitReached
+        exp_alerts:
+          - exp_labels: { job: flotilla, severity: critical }
+            exp_annotations:
+              summary: "Requests keep being refused at a limit"
+              description: "`flotilla status` names the limit and the next step."
+              runbook: http://localhost:8080/docs/troubleshooting.md#flotillalimitreached
+      - { eval_time: 5m, alertname: FlotillaLimitReached }
   - name: restore_incomplete fires on any node, after 1h
     interval: 1m
     input_series:

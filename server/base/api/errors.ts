@@ -1,3 +1,4 @@
+import type { SharedLimit } from "../../../cluster/health/limit-findings.ts";
 import type { NodeId, ShardId } from "../../../cluster/types.ts";
 import type { KeyMetadata, LockParty } from "../../../storage/commands/commands.ts";
 
@@ -107,6 +108,8 @@ export interface ServiceErrorOptions {
   readonly leader?: NodeId | null;
   /** Time after which the client may try again. Retry-After rounds it up to seconds. */
   readonly retryAfterMs?: number;
+  /** The limit that was reached, if all clients share it. Lasting refusals become a finding. */
+  readonly limit?: SharedLimit;
   /** The key whose condition has failed. Null if it does not exist. */
   readonly current?: KeyMetadata | null;
   /** The client that holds the lock instead. Null if the lock is free. */

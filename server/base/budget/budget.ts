@@ -3,6 +3,7 @@ import { limitText } from "../api/limits.ts";
 import { Semaphore } from "../runtime/semaphore.ts";
 import { WaitQueue } from "./wait-queue.ts";
 import { ConnectionCounts, type FilePlan, planFiles } from "./open-files.ts";
+import { Refusals } from "./refusals.ts";
 import { Share } from "./share.ts";
 
 /** Limits of the memory that a node holds for clients and other nodes; see `MemoryPlan`. */
@@ -34,6 +35,8 @@ const batchWritesMax = 256;
  * refused. Watches and waits leave room for other requests; see `Share`.
  */
 export class Budget {
+  /** The refusals that the clients of all ports have got. */
+  readonly refusals = new Refusals();
   readonly #limits: BudgetLimits;
   readonly #accounts = new Map<string, Account>();
   /** The accounts that wait because the node's limit is reached, not their own. */
@@ -49,6 +52,11 @@ export class Budget {
 
   get heldBytes(): number {
     return this.#memory.used;
+  }
+
+  /** Whether a call waits for the memory of the node, and not for that of its owner. */
+  get isAwaited(): boolean {
+    return this.#stalled.size > 0;
   }
 
   /** The connections of clients to all ports of the node. */
@@ -184,7 +192,7 @@ export class Account {
     }
     if (!this.#pool.memory.fits(bytes, part, partOfHeadroom)) {
       const detail = `this node has reached its memory limit: ${limitText("memory", this.#pool.memory.max)}`;
-      return new ServiceError("overloaded", detail, { retryAfterMs });
+      return new ServiceError("overloaded", detail, { retryAfterMs, limit: "memory" });
     }
     this.#memory.used += bytes;
     this.#pool.memory.used += bytes;
@@ -202,7 +210,7 @@ export class Account {
     }
     if (!this.#pool.memory.mayLast(bytes)) {
       const detail = `watches and waits fill the memory limit of this node: ${limitText("memory", this.#pool.memory.max)}; ask another node`;
-      return new ServiceError("overloaded", detail, { retryAfterMs });
+      return new ServiceError("overloaded", detail, { retryAfterMs, limit: "watchers" });
     }
     return null;
   }

@@ -127,7 +127,7 @@ export class ConnectionCounts {
       return new ServiceError(
         "overloaded",
         `this node has reached its limit of ${this.#total.max} connections: use another node, or raise its limit of open files (ulimit -Hn)`,
-        { retryAfterMs },
+        { retryAfterMs, limit: "connections" },
       );
     }
     return null;

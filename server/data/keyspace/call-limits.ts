@@ -102,7 +102,8 @@ export class CallLimits {
     const own = account.requests[count];
     if (this.#requests[count] >= part * inflightRequestsMax) {
       const why = limitText("requests", inflightRequestsMax);
-      return this.#refusal("overloaded", `this node is at its limit: ${why}`);
+      const detail = `this node is at its limit: ${why}`;
+      return this.#refusal("overloaded", detail, { retryAfterMs, limit: "requests" });
     }
     const ownMax = Math.ceil(inflightRequestsMax / 2);
     if (own >= part * ownMax) {
@@ -163,6 +164,20 @@ export class CallLimits {
     return bytes > requestBytes ? this.reported(holding.holdAnswer(bytes)) : null;
   }
 
+  /** Records a call that has waited for room in vain, if the whole node has none. */
+  countFailedWait(): void {
+    if (this.#requests.short >= this.#limits.inflightRequestsMax) {
+      this.#budget.refusals.add({ limit: "requests" });
+    } else if (this.#budget.isAwaited) {
+      this.#budget.refusals.add({ limit: "memory" });
+    }
+  }
+
+  /** Records the error of one part of a request; see `Refusals.count`. */
+  countFailure(error: unknown): void {
+    this.#budget.refusals.count(error);
+  }
+
   /** Counts a refusal in the metrics, and returns it. */
   reported(refusal: ServiceError | null): ServiceError | null {
     if (refusal !== null) {
@@ -180,6 +195,7 @@ export class CallLimits {
       throw this.#refusal(
         "too_many_watchers",
         `this node is at its limit: ${limitText("watchers", this.#limits.watchersMax)}; ask another node`,
+        { retryAfterMs, limit: "watchers" },
       );
     }
     this.#watchers += 1;
@@ -217,7 +233,7 @@ export class CallLimits {
     }
     if (this.#transfers >= transfersMax) {
       const detail = `this node is at its limit: ${limitText("transfers", transfersMax)}`;
-      return this.#refusal("overloaded", detail);
+      return this.#refusal("overloaded", detail, { retryAfterMs, limit: "transfers" });
     }
     this.#transfers += 1;
     account.transfers += 1;

@@ -248,6 +248,7 @@ export class Call {
       };
       const giveUp = (): void => {
         finish();
+        this.#options.callLimits.countFailedWait();
         line.leave(waiter);
         reject(noRoomInTime);
       };
@@ -259,6 +260,11 @@ export class Call {
         this.#endWaits();
       }
     });
+  }
+
+  /** Records an error that the client gets for a part of its request. */
+  countFailure(error: unknown): void {
+    this.#options.callLimits.countFailure(error);
   }
 
   #endWaits(): void {
@@ -317,6 +323,7 @@ export class Call {
       throw new ServiceError(
         "too_many_watchers",
         "this node has no room for more streams: raise --memory-budget",
+        { limit: "watchers" },
       );
     }
     this.#restingBytes = bytes;

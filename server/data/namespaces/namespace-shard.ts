@@ -126,7 +126,7 @@ export class NamespaceShard {
         const result = await attempt();
         if (result.type === "refused" && result.reason === "busy") {
           const detail = "the namespace is still deleting many keys; nothing was done";
-          throw new ServiceError("overloaded", detail, { shard: this.id });
+          throw new ServiceError("overloaded", detail, { shard: this.id, limit: "queue" });
         }
         return result;
       } catch (error) {

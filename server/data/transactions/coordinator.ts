@@ -248,7 +248,7 @@ export class TransactionCoordinator {
     }
     if (this.#open >= openAttemptsMax) {
       const detail = `this node is at its limit: ${limitText("transactions", openAttemptsMax)}; nothing was done`;
-      throw new ServiceError("overloaded", detail, { retryAfterMs: 1000 });
+      throw new ServiceError("overloaded", detail, { retryAfterMs: 1000, limit: "transactions" });
     }
     this.#open += 1;
     this.#attempts += 1;

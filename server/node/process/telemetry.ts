@@ -143,6 +143,7 @@ function examinerOf(
       newProcesses: newProcesses(),
       issuers: verifier?.facts() ?? [],
       limitedUsers: cluster.usage.limitedUsers(),
+      reachedLimits: cluster.budget.refusals.reached(),
       isAccessLapsed: cluster.access.isLapsedInVain,
     }),
     absentFounders: () => member.absentFounders,

@@ -1,6 +1,7 @@
 import { randomBytes } from "node:crypto";
 import type { IncomingHttpHeaders } from "node:http";
 import type { ServerHttp2Stream } from "node:http2";
+import { Refused } from "../../../storage/namespace/requests.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import { schemeOf } from "../../base/config/access.ts";
 import { isAddress } from "../../base/config/addresses.ts";
@@ -251,6 +252,11 @@ export class Dispatcher {
   #fail(rpc: Rpc, thrown: unknown): void {
     const error = etcdErrorOf(thrown);
     const { id } = rpc.call;
+    const { refusals } = this.#parts.budget;
+    refusals.count(thrown);
+    if (thrown instanceof Refused && thrown.reason === "too_many_leases") {
+      refusals.add({ limit: "leases" });
+    }
     if (error === null && rpc.outcome === null) {
       this.#parts.log.error({ error: thrown, requestId: id }, "a request to an etcd port failed");
     }

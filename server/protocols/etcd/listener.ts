@@ -211,6 +211,7 @@ export class EtcdListener {
     const begin = (): void =>
       schedulerOf(budget).inSlice(account, handshakeMs, () => this.#shakeHands(connection));
     if (tooMany !== null || !this.#entrance.enter(connection, begin)) {
+      budget.refusals.count(tooMany);
       instruments.httpRejected.inc({ code: tooMany?.code ?? "overloaded" }, 1);
       socket.destroy();
       return;

@@ -197,6 +197,7 @@ function answerError(
   reply: FastifyReply,
   options: AppOptions,
 ): void {
+  options.budget.refusals.count(error);
   const shown = shownError(error, request, options.service.restores);
   const answer = (): void => {
     if (!reply.raw.headersSent) {

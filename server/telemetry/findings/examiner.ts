@@ -43,6 +43,7 @@ interface ExaminerOptions {
     | "issuers"
     | "isAccessLapsed"
     | "limitedUsers"
+    | "reachedLimits"
     | "wrongReplicas"
     | "haltedReplicas"
     | "dueFailures"
@@ -170,6 +171,7 @@ const hasReportShape = object({
     lostAuditLines: nullish(number),
     slowSyncMs: nullish(number),
     limitedUsers: nullish(list(string)),
+    reachedLimits: nullish(list(object({ limit: string, shard: nullish(number) }))),
     incompleteShards: list(number),
     newProcesses: nullish(list(string)),
     splitFrom: list(string),

@@ -40,6 +40,11 @@ export const batchRoutes: Routes = (app, kit) => {
         deletion: deletionOf(request),
       };
       const answer = await kit.keyspace.batch(batch, callOf(request, query.timeout));
+      for (const result of answer.results) {
+        if (result.type === "failed") {
+          request.exchange.countFailure(result.error);
+        }
+      }
       request.exchange.holdAnswer(answer.valueBytes);
       await runWork(answer.valueBytes, () => {
         const results = answer.results.map((each) => jsonBatchResult(each, request.id));

@@ -84,6 +84,7 @@ export class CombinedPart implements HttpKeyRequest, KeyReply {
 
   #fail(thrown: unknown): void {
     const error = asServiceError(thrown);
+    this.exchange.countFailure(error);
     if (error.status === 500) {
       const about = { request: this.id, method: this.method, error: thrown };
       this.#whole.log.error(about, "request failed");

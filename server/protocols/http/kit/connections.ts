@@ -8,7 +8,7 @@ import type {
 import { createServer as createTlsServer, type Server as TlsServer } from "node:https";
 import type { Socket } from "node:net";
 import type { LiveCertificate } from "../../../../cluster/transport/certificate.ts";
-import type { ErrorCode } from "../../../base/api/errors.ts";
+import type { ErrorCode, ServiceError } from "../../../base/api/errors.ts";
 import type { Account, Budget } from "../../../base/budget/budget.ts";
 import type { LastingConnection } from "../../../base/budget/lasting-connection.ts";
 import { soon, systemTimers, type Timer } from "../../../base/runtime/timers.ts";
@@ -197,7 +197,7 @@ export class Connections {
     if (refusal === null) {
       this.#opened(socket);
     } else {
-      this.#options.onRefused(refusal.code);
+      this.#refused(refusal);
       closeWith(socket, refusal);
     }
   }
@@ -213,19 +213,24 @@ export class Connections {
       account.close();
     });
     if (refusal !== null) {
-      this.#options.onRefused(refusal.code);
+      this.#refused(refusal);
       socket.destroy();
     }
   }
 
+  #refused(refusal: ServiceError): void {
+    this.#options.onRefused(refusal.code);
+    this.#options.budget.refusals.count(refusal);
+  }
+
   #opened(socket: Socket): void {
     this.#scheduler.accepted();
-    const { certificate, onRefused, onCut, extraBytes } = this.#options;
+    const { certificate, onCut, extraBytes } = this.#options;
     const account = this.accounts.open(socket);
     const refusal = account.hold(connectionBytes + extraBytes);
     if (refusal !== null) {
       account.close();
-      onRefused(refusal.code);
+      this.#refused(refusal);
       closeWith(socket, refusal);
       return;
     }
