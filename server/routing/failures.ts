@@ -111,7 +111,7 @@ export function tooManyTransactions(shard: ShardId): ServiceError {
 function tooManyDeadlines(shard: ShardId, bytesMax: number): ServiceError {
   return new ServiceError(
     "overloaded",
-    `the leader of shard ${shard} has no memory for more keys and locks that expire: ${limitText("deadlines", bytesMax)}; nothing was done: wait until some expire, delete some, or raise --memory-budget`,
+    `the leader of shard ${shard} has no memory for the deadlines of more locks, claims and TTL groups: ${limitText("deadlines", bytesMax)}; nothing was done: wait until some expire, delete some, or raise --memory-budget`,
     { shard, retryAfterMs, limit: "deadlines" },
   );
 }

@@ -8,7 +8,7 @@ import { parseArgs, promisify } from "node:util";
 import { applyPatch, readPlantedBugs, type NamedTest, type PlantedBug } from "./planted-bugs.ts";
 import { isWorldName, type WorldName } from "./worlds.ts";
 
-const usage = `npm run mutate -- all|core|node|recovery|transactions|large|resharding|namespaces|archive|copies|commands [--seeds N] [--only NAME]
+const usage = `npm run mutate -- all|core|node|recovery|transactions|large|resharding|expiry|namespaces|archive|copies|commands [--seeds N] [--only NAME]
 
 Proves that a simulator finds bugs: plants each bug of its folder mutations/ in a copy of the sources and runs
 seeds from 1 on until one fails that passes without the bug. If the file of a bug names a seed, that one runs
@@ -26,6 +26,7 @@ const seedsMax = {
   transactions: 400,
   large: 400,
   resharding: 400,
+  expiry: 400,
   namespaces: 400,
   archive: 200,
   copies: 400,

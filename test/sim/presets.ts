@@ -12,6 +12,7 @@ import { owners } from "./parts/arcs.ts";
 import { Backups } from "./parts/backups.ts";
 import { Bulk } from "./parts/bulk.ts";
 import { Disaster, type Manner } from "./parts/disaster.ts";
+import { Expiry, wrongWallClocks } from "./parts/expiry.ts";
 import { drains, factor, joins, shards } from "./parts/jobs.ts";
 import { keys } from "./parts/keys.ts";
 import { large } from "./parts/large.ts";
@@ -49,6 +50,8 @@ const queues: PartMaker = (stage) =>
   new Queues(stage, new Prng(stage.scenario.seed ^ 0x70b ^ stage.generations.length));
 const bulk: PartMaker = (stage) =>
   new Bulk(stage, new Prng(stage.scenario.seed ^ 0xb01c ^ stage.generations.length));
+const expiry: PartMaker = (stage) =>
+  new Expiry(stage, new Prng(stage.scenario.seed ^ 0xe891 ^ stage.generations.length));
 const repeated: PartMaker = (stage) =>
   repeats(stage, new Prng(stage.scenario.seed ^ 0x2e9 ^ stage.generations.length));
 const steps =
@@ -202,6 +205,7 @@ function laterParts(seed: number, density: number, flips: boolean): Parts {
     new Prng(seed ^ 0xb01).chance(0.35 * density) && bulk,
     new Prng(seed ^ 0x2e8).chance(0.35 * density) && repeated,
     new Prng(seed ^ 0x9a6e).chance(0.5 * density) && pages,
+    new Prng(seed ^ 0xe89).chance(0.3 * density) && expiry,
   ];
 }
 
@@ -320,12 +324,32 @@ function slow(seed: number, random: Prng): Plan {
   return planOf(patient(scenario, 1500 + 8 * syncMs), random, parts, { isCalm });
 }
 
+/** Draws a cluster in which crowds of keys expire. Every third one begins with old nodes. */
+function expiring(seed: number, random: Prng): Plan {
+  const oldNodes = random.pick([0, 0, random.between(1, 3)]);
+  const scenario = calmScenario(seed, random, {
+    nodes: random.pick([3, 3, 4]),
+    faultMs: 3000,
+    drift: random.pick([0, 0.01]),
+    oldNodes,
+    weights: { ...noFaults, upgrade: Math.min(1, oldNodes) },
+  });
+  const reshards = random.chance(0.5);
+  const parts: Parts = [
+    ...[steps("arcs", "transactions"), nemesis, reshards && shards(3), reshards && owners(false)],
+    ...[random.chance(0.8) && randomHarms, random.chance(0.5) && wrongWallClocks, expiry],
+    ...[random.chance(0.3) && watches, random.chance(0.3) && snapshotLists],
+  ];
+  return planOf(scenario, random, parts);
+}
+
 /** The subsets of the parts that have a name on the command line. */
 export const presets = {
   all,
   node,
   resharding,
   slow,
+  expiry: expiring,
   archive: (seed, random) => {
     const scenario = calmScenario(seed, random, {
       nodes: random.pick([3, 4]),

@@ -15,6 +15,7 @@ const worlds = {
   histories: () => import("./archive/run.ts"),
   copies: () => import("./copies/run.ts"),
   commands: () => import("./commands/run.ts"),
+  expiry: preset("expiry"),
   large: preset("large"),
   namespaces: preset("namespaces"),
   resharding: preset("resharding"),

@@ -132,8 +132,15 @@ export class Draws {
     return { ...append, contentType: this.mark(), ttlMs: this.ttl(key) ?? "keep" };
   }
 
+  touch(key = this.name()) {
+    const ttlMs = this.random.chance(0.3) ? null : this.timeMs();
+    const record = this.random.chance(0.5) && { wantRecord: true };
+    return { ...this.#write("touch", key), ttlMs, ...record };
+  }
+
   operation(key = this.name()): Operation {
-    const type = this.random.pick(["get", "put", "put", "delete", "delete", "increment", "append"]);
+    const usual = ["get", "put", "put", "delete", "delete", "increment", "append"];
+    const type = this.random.chance(0.05) ? "touch" : this.random.pick(usual);
     if (type === "put") {
       return this.put(key, 0.5);
     }

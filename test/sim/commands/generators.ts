@@ -94,12 +94,8 @@ const acknowledge: Generator = async (scene) => {
   );
 };
 
-const touch: Generator = (scene) => {
-  const { draws, random } = scene;
-  const ttlMs = random.chance(0.3) ? null : draws.timeMs();
-  const terms = { condition: draws.condition(), fence: draws.fence(0.1) };
-  return execute(scene, { type: "touch", key: draws.name(), ttlMs, ...terms });
-};
+const touch: Generator = (scene) =>
+  execute(scene, { ...scene.draws.touch(), fence: scene.draws.fence(0.1) });
 
 const batch: Generator = async (scene) => {
   const { draws, random } = scene;
@@ -396,6 +392,13 @@ const lateRestore = (type: string) =>
 const longTtl: Generator = (scene) =>
   write(scene, { ...scene.draws.put(bytes("{a}lasting")), condition: null, ttlMs: hourMs });
 
+/** Writes so many keys with one short time to live that their removal is late. */
+const crowd: Generator = (scene) => {
+  const keys = Array.from({ length: 30 }, (_, at) => bytes(`{a}crowd${at}`));
+  const success = keys.map((key) => ({ ...scene.draws.put(key, 0), condition: null, ttlMs: 20 }));
+  return write(scene, { type: "transaction", compares: [], success, failure: [], fence: null });
+};
+
 /** Takes a backup beside open transactions, whose writes it must predict. */
 const backup: Generator = async (scene) => {
   const { value: records = [] } = await scene.ask(
@@ -416,6 +419,7 @@ export const generators: readonly (readonly [Generator, weight: number, rows: st
   [touch, 20, "touch"],
   [acknowledge, 5, "acknowledge time_passed"],
   [longTtl, 3, "ttl_checkpoint expiry_clock"],
+  [crowd, 3, "horizon"],
   [transaction, 120, "transaction txn_prepare txn_decide txn_finish txn_forget"],
   [inquire, 2, "txn_inquire"],
   [batch, 30, "batch"],

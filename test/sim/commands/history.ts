@@ -22,6 +22,8 @@ interface Change {
   readonly before: Version | null;
   readonly after: Version | null;
   readonly atMs: number;
+  /** Whether it has removed a key that was absent for clients already. */
+  readonly wasHidden: boolean;
   /** Whether an answer has reported it. */
   isReported: boolean;
 }
@@ -88,7 +90,8 @@ export class History {
       const changes = this.#changes.get(key) ?? [];
       const before = changes.at(-1)?.after ?? null;
       const after = versionOf(record);
-      changes.push({ key, kind, revision, before, after, atMs, isReported: false });
+      const wasHidden = event.dueMs !== undefined;
+      changes.push({ key, kind, revision, before, after, atMs, wasHidden, isReported: false });
       this.#changes.set(key, changes);
     }
   }
@@ -118,7 +121,7 @@ export class History {
     const all = [...this.#changes.values()].flat().sort((a, b) => a.revision - b.revision);
     const byRevision = Map.groupBy(all, ({ revision }) => revision);
     for (const answer of this.#answers) {
-      this.#checkAnswer(answer, byRevision.get(answer.revision) ?? []);
+      this.#checkWithHidden(answer, byRevision.get(answer.revision) ?? []);
     }
     const marks = new Set<string>();
     for (const change of all) {
@@ -127,7 +130,25 @@ export class History {
     }
   }
 
-  #checkAnswer(answer: Answer, changes: readonly Change[]): void {
+  /** An answer must be true, if some of the keys are absent that were hidden at their removal. */
+  #checkWithHidden(answer: Answer, changes: readonly Change[]): void {
+    const keys = [...answer.compares, ...answer.operations].map(({ key }) => latin1Of(key));
+    const open = [...new Set(keys)].filter(
+      (key) => this.#changes.get(key)?.find((it) => it.revision >= answer.revision)?.wasHidden,
+    );
+    for (let subset = 2 ** open.length - 1; ; subset--) {
+      try {
+        const hidden = open.filter((_, at) => subset & (2 ** at));
+        return this.#checkAnswer(answer, changes, hidden);
+      } catch (error) {
+        if (subset === 0) {
+          throw error;
+        }
+      }
+    }
+  }
+
+  #checkAnswer(answer: Answer, changes: readonly Change[], hidden: readonly string[]): void {
     const { compares, succeeded, operations, results, revision } = answer;
     const expect = (isSo: boolean, what: string): void =>
       check(isSo, "answers are true", () => `${what}: ${describe(answer)} ${describe(changes)}`);
@@ -141,7 +162,11 @@ export class History {
     }
     const now = new Map<string, Version | null>();
     const before = (key: Uint8Array): Version | null =>
-      this.#of(key).findLast((change) => change.revision < revision)?.after ?? null;
+      hidden.includes(latin1Of(key))
+        ? null
+        : (this.#of(key).findLast((change) => change.revision < revision)?.after ?? null);
+    const reported = new Set<Change>();
+    const isOpen = (it: Change): boolean => !it.isReported && !it.wasHidden && !reported.has(it);
     expect(compares.every((it) => holds(it, before(it.key))) === succeeded, "the branch");
     for (const [at, operation] of operations.entries()) {
       const key = latin1Of(operation.key);
@@ -151,13 +176,16 @@ export class History {
       expect(isResultTrue(operation, result, old, next), `result ${at}`);
       now.set(key, next);
       if (isChange(result)) {
-        const change = changes.find((it) => it.key === key && !it.isReported);
+        const change = changes.find((it) => it.key === key && isOpen(it));
         expect(change !== undefined && isSame(change.after, next), `the change of result ${at}`);
-        change.isReported = true;
+        reported.add(change);
       }
     }
-    const isHidden = ({ key, isReported }: Change): boolean => now.has(key) && !isReported;
-    expect(!changes.some(isHidden), "a change that it does not report");
+    expect(
+      !changes.some((it) => now.has(it.key) && isOpen(it)),
+      "a change that it does not report",
+    );
+    reported.forEach((change) => (change.isReported = true));
   }
 
   /** `marks` has the content types of all earlier changes. */
@@ -219,6 +247,11 @@ function valueAfter(old: string | undefined, operation): string {
 function isResultTrue(operation, result, old: Version | null, next: Version | null): boolean {
   if (operation.type === "get") {
     return isSame(versionOf(result.record), old);
+  }
+  if (operation.type === "touch") {
+    const isFound = result.type === "touch";
+    const shown = versionOf(result.record ?? null);
+    return isFound === (old !== null) && isSame(shown, operation.wantRecord ? old : null);
   }
   const isShown = operation.wantPrevious === true && isChange(result);
   if (!isSame(versionOf(result.previous ?? null), isShown ? old : null)) {

@@ -20,6 +20,11 @@ export interface Happened {
   readonly home?: number | undefined;
   /** Whether it has found the key in another state than the change before had left. */
   readonly followsLoss?: boolean;
+  /**
+   * Whether readers may have missed the key before its next change, because it was overdue. The
+   * parts that write such keys check when that may happen.
+   */
+  mayBeHidden?: boolean;
 }
 
 /** A key as a reader has seen it. */
@@ -47,6 +52,9 @@ export class Chronicle {
       const { revision, record, previous, home } = event;
       const key = text(event.key);
       const known = this.#of(key);
+      if (event.dueMs === undefined && known.at(-1)?.place?.lostMs === null) {
+        (known.at(-1) as Happened).mayBeHidden = false;
+      }
       const possible = statesAt(known, atMs);
       const [last = never, sure = never] = [possible[0], possible.at(-1)];
       // Several operations of one transaction share a revision.
@@ -59,6 +67,7 @@ export class Chronicle {
       known.push({
         ...{ text: describeChange(event), content: record && contentOf(record), revision },
         ...{ atMs, place, home, followsLoss: !fits(last, previous) },
+        mayBeHidden: record !== null && record.ttlMs !== null,
       });
       this.revision = Math.max(this.revision, revision);
     }
@@ -171,9 +180,9 @@ function statesAt(all: readonly Happened[], ms: number): readonly Happened[] {
   return [...(sure < 0 ? [never] : []), ...all.slice(Math.max(0, sure), end + 1)].reverse();
 }
 
-function fits({ content, revision }: Happened, seen: Version | null): boolean {
+function fits({ content, revision, mayBeHidden }: Happened, seen: Version | null): boolean {
   return seen === null
-    ? content === null
+    ? content === null || mayBeHidden === true
     : (revision ?? seen.modRevision) === seen.modRevision && content === contentOf(seen);
 }
 

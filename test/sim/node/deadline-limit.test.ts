@@ -8,19 +8,39 @@ const ttlMs = 60_000;
 const put = (key: string) => make.put(key, "v", { ttlMs });
 const lock = (name: string) => make.acquire(name, "a", { ttlMs });
 
+async function start(node: string, own = {}) {
+  const settings = { shards: 1, replicationFactor: 3, deadlineBytesMax: 2000, ...own };
+  const cluster = await ScriptedCluster.start(3, settings);
+  const execute = (command: Command, key: IdempotencyKey | null = null) =>
+    cluster.node(node).router.execute(Buffer.from("k"), command, cluster.context(node), key);
+  const run = (command: Command) => cluster.run(node, () => execute(command), 10_000);
+  const refusal = { code: "overloaded", message: /--memory-budget/ };
+  const refused = (command: Command) =>
+    cluster.run(node, () => assert.rejects(execute(command), refusal), 10_000);
+  return { cluster, execute, run, refused };
+}
+
 for (const [node, role] of [
   ["n1", "the leader"],
   ["n2", "a follower"],
 ] as const) {
-  test(`new deadlines are refused while their memory is full, through ${role}`, async () => {
-    const settings = { shards: 1, replicationFactor: 3, deadlineBytesMax: 2000 };
-    const cluster = await ScriptedCluster.start(3, settings);
-    const execute = (command: Command, key: IdempotencyKey | null = null) =>
-      cluster.node(node).router.execute(Buffer.from("k"), command, cluster.context(node), key);
-    const run = (command: Command) => cluster.run(node, () => execute(command), 10_000);
-    const refusal = { code: "overloaded", message: /--memory-budget/ };
-    const refused = (command: Command) =>
-      cluster.run(node, () => assert.rejects(execute(command), refusal), 10_000);
+  test(`keys can expire while locks fill the memory for deadlines, through ${role}`, async () => {
+    const { cluster, run, refused } = await start(node);
+    for (let count = 0; count < 10; count++) {
+      await run(lock(`lock${count}`));
+    }
+    await refused(lock("new"));
+    await refused({ type: "group_keep", group: Buffer.from("g"), ttlMs });
+    await run(lock("lock0"));
+    for (let count = 0; count < 50; count++) {
+      await run(put(`k${count}`));
+    }
+    await cluster.pass(ttlMs + 2000);
+    await run(lock("new"));
+  });
+
+  test(`at level 8, keys that expire need that memory too, through ${role}`, async () => {
+    const { cluster, execute, run, refused } = await start(node, { featureLevel: 8 });
     const key = { key: "once", fingerprint: "f", client: "c" };
     const putOnce = () => cluster.run(node, () => execute(put("once"), key), 10_000);
     await putOnce();

@@ -102,11 +102,15 @@ function checkPage(stage: Stage, page: TimedPage): void {
   const fits = (has: (change: Happened) => boolean): boolean => {
     const state = keys.flatMap(([key, all]) => {
       const last = all.findLast(has);
-      return typeof last?.content === "string" ? `${key}=${last.content}@${last.revision}` : [];
+      const item = `${key}=${last?.content}@${last?.revision}`;
+      const isLeftOut = last?.mayBeHidden && typeof shown !== "number" && !shown.includes(item);
+      return typeof last?.content === "string" && !isLeftOut ? item : [];
     });
+    // A count may leave overdue keys out, but need not.
+    const hidden = keys.filter(([, all]) => all.findLast(has)?.mayBeHidden).length;
     const isEqual =
       typeof shown === "number"
-        ? state.length === shown
+        ? shown <= state.length && shown >= state.length - hidden
         : state.sort().join() === shown.toSorted().join();
     const parts = isEqual ? changes.filter(({ home }) => home !== undefined) : [];
     const begun = new Set(parts.filter(has).map(idOf));

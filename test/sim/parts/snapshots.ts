@@ -107,7 +107,13 @@ async function checkCount(
     sum = sum + ending.value.count;
     next = ending.value.next;
   }
-  check(sum === listed, "snapshots", () => `${listed} keys count as ${sum}`);
+  // A count may include overdue keys.
+  const revision = range.moment?.revision ?? 0;
+  const hidden = [...stage.chronicle.changes.values()].filter(
+    (all) => all.findLast((it) => (it.revision ?? 0) <= revision)?.mayBeHidden,
+  );
+  const isRight = sum >= listed && sum <= listed + hidden.length;
+  check(isRight, "snapshots", () => `${listed} keys count as ${sum}`);
   stage.count("checked", "snapshot counts");
 }
 
@@ -123,7 +129,7 @@ function checkLists(stage: Stage, lists: readonly SeenList[]): void {
       const expected =
         typeof last?.content === "string" ? `${last.content}@${last.revision}` : undefined;
       check(
-        found.get(key) === expected,
+        found.get(key) === expected || (!found.has(key) && last?.mayBeHidden === true),
         "snapshots",
         () => `${key} is ${found.get(key)} at ${revision}, not ${expected}`,
       );

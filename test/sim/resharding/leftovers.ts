@@ -4,6 +4,7 @@ import type { ClusterNode } from "../../../server/node/cluster-node.ts";
 import { decodeStoredRecord, groupOf } from "../../../storage/machine/keys/key-record.ts";
 import { answersOfRow } from "../../../storage/retries/answer-rows.ts";
 import { StateDigest } from "../../../storage/disk/digest.ts";
+import { readU64 } from "../../../storage/disk/keys.ts";
 import type { FrozenState } from "../../../storage/state/frozen-state.ts";
 import type { StateRow } from "../../../storage/state/state-scan.ts";
 import { stateTable } from "../../../storage/state/state-tables.ts";
@@ -43,13 +44,23 @@ export async function checkLeftovers({ meta, replicas }: ClusterNode): Promise<t
     for (const table of ["keys", "locks", "deadlines", "groups"] as const) {
       await none(table, ({ key }) => !ownership.owns(key));
     }
+    // The key of a row of the index has a byte for the clock, the due time, and the user's key.
+    const indexed = new Set<string>();
     for (const { key, body } of await rowsOf(state, "keys")) {
       const record = decodeStoredRecord(body);
       const isOwn = record.ttlMs !== null && groupOf(record) === null;
-      // The key may have expired since the state was frozen.
-      const runs = !isOwn || machine.view.hasDeadline("key", key) || machine.get(key) === null;
+      const times = [record.dueMs, record.delay?.dueMs ?? null].filter((ms) => ms !== null);
+      times.forEach((ms) => indexed.add(`${ms} ${text(key)}`));
+      // The key may have expired or got a row of the index since the state was frozen.
+      const hasOld = machine.view.hasDeadline("key", key) || machine.get(key) === null;
+      const runs = !isOwn || record.dueMs !== null || hasOld;
       check(runs, "deadlines run", () => `${text(key)} will never expire in shard ${id}`);
     }
+    const rows = (await rowsOf(state, "dueIndex")).map(
+      ({ key }) => `${readU64(key, 1)} ${text(key.subarray(9))}`,
+    );
+    const [odd] = indexed.symmetricDifference(new Set(rows));
+    check(odd === undefined, "deadlines run", () => `the index of shard ${id} is wrong: ${odd}`);
     await none("answers", (row) => answersOfRow(row).some((it) => !ownership.owns(it.resource)));
     const names = await rowsOf(state, "groupNames");
     const all = await rowsOf(state, "groups");
