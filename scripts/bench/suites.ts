@@ -107,7 +107,8 @@ export const suites: Readonly<Record<string, Suite>> = {
     program: "latency.ts",
   },
   growth: {
-    about: "load, latencies, costs and a restart with up to millions of keys, beside etcd",
+    about:
+      "millions of keys, also expiring ones, beside etcd [--keys LIST --nodes N --churn SECONDS]",
     program: "growth.ts",
   },
   procedures: {

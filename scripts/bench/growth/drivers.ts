@@ -6,12 +6,18 @@ import type { Store } from "../store.ts";
 /** A key and its value. */
 export type Pair = readonly [key: string, value: string];
 
+/** The time to live or the delay of a put. Only Flotilla takes them. */
+export type Times = Readonly<Partial<Record<"ttl" | "delay", string>>>;
+
+/** Sends an HTTP request to the next node, and resolves to the body of its answer. */
+export type Send = (method: string, path: string, body?: string) => Promise<string>;
+
 /** Sends requests to the nodes in turn. A call rejects if it fails, and never retries. */
 export interface Driver {
   /** Resolves to the size of the value, or to 0 if there is none. The read is linearizable. */
   readonly get: (key: string) => Promise<number>;
-  readonly put: (key: string, value: string) => Promise<unknown>;
-  readonly putMany: (pairs: readonly Pair[]) => Promise<unknown>;
+  readonly put: (key: string, value: string, times?: Times) => Promise<unknown>;
+  readonly putMany: (pairs: readonly Pair[], times?: Times) => Promise<unknown>;
   readonly close: () => void;
 }
 
@@ -23,11 +29,12 @@ export function driverOf(
   return dialect === "etcd" ? etcdDriver(urls.map((url) => new Client(url))) : flotillaDriver(urls);
 }
 
-function flotillaDriver(urls: readonly string[]): Driver {
+/** Returns the driver for Flotilla. */
+export function flotillaDriver(urls: readonly string[]): Driver & { readonly send: Send } {
   // Idle connections are closed here first, so that no request meets one that a node is closing.
-  const agent = new Agent({ keepAlive: true, timeout: 2000 });
+  const agent = new Agent({ keepAlive: true, timeout: 2000, maxSockets: 1000 });
   let sent = 0;
-  const send = (method: string, path: string, body?: string): Promise<string> =>
+  const send: Send = (method, path, body) =>
     new Promise((resolve, reject) => {
       const url = `${urls[sent++ % urls.length]}${path}`;
       const headers = method === "POST" ? { "content-type": "application/json" } : {};
@@ -41,10 +48,12 @@ function flotillaDriver(urls: readonly string[]): Driver {
       outgoing.on("error", reject).end(body);
     });
   return {
+    send,
     get: async (key) => (await send("GET", `/v1/kv/${key}`)).length,
-    put: (key, value) => send("PUT", `/v1/kv/${key}`, value),
-    putMany: async (pairs) => {
-      const operations = pairs.map(([key, value]) => ({ op: "put", key, value }));
+    put: (key, value, times) =>
+      send("PUT", `/v1/kv/${key}${times ? `?${new URLSearchParams(times)}` : ""}`, value),
+    putMany: async (pairs, times) => {
+      const operations = pairs.map(([key, value]) => ({ op: "put", key, value, ...times }));
       const answer = await send("POST", "/v1/batch", JSON.stringify({ operations }));
       const { results } = JSON.parse(answer) as { results: readonly { status: number }[] };
       const failure = results.find(({ status }) => status >= 300);

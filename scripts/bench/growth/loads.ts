@@ -3,13 +3,14 @@ import { setTimeout as delay } from "node:timers/promises";
 import { messageOf } from "../../../cluster/errors.ts";
 import { randomText } from "../load.ts";
 import { quantile } from "../table.ts";
-import type { Driver, Pair } from "./drivers.ts";
+import type { Driver, Pair, Times } from "./drivers.ts";
 
 /** The keys with the numbers from 0 to `count` - 1. Their prefix has five bytes. */
 export interface KeySet {
-  readonly prefix: "item/" | "warm/";
+  readonly prefix: "item/" | "warm/" | "jobs/";
   readonly count: number;
   readonly valueBytes: number;
+  readonly times?: Times | undefined;
 }
 
 /** Latencies of one kind of request. A failed request counts as infinitely slow. */
@@ -62,7 +63,7 @@ export async function loadKeys(driver: Driver, keys: KeySet): Promise<number> {
   const write = async (pairs: readonly Pair[]): Promise<unknown> => {
     for (let attempt = 1; ; attempt++) {
       try {
-        return await driver.putMany(pairs);
+        return await driver.putMany(pairs, keys.times);
       } catch (error) {
         if (attempt === attemptsMax) {
           throw new Error(`the store did not take its keys: ${messageOf(error)}`, { cause: error });
@@ -96,34 +97,21 @@ export async function runMix(
   const requests = rate * seconds;
   const timesMs = new Float64Array(requests).fill(Infinity);
   const isPut = (at: number): boolean => at % requestsPerPut === 0;
-  const startMs = performance.now();
-  const plannedMs = (at: number): number => startMs + (1000 * at) / rate;
   let firstFailure: string | null = null;
-  let ended = 0;
-  const send = async (at: number): Promise<void> => {
+  await atRate(rate, seconds, async (at, plannedMs) => {
     const key = keyOf(keys, randomInt(keys.count));
     try {
       if (isPut(at)) {
-        await driver.put(key, newValue(keys));
+        await driver.put(key, newValue(keys), keys.times);
       } else if ((await driver.get(key)) !== keys.valueBytes) {
         throw new Error(`${key} lacks its value`);
       }
-      const tookMs = performance.now() - plannedMs(at);
+      const tookMs = performance.now() - plannedMs;
       timesMs[at] = tookMs > timeoutMs ? Infinity : tookMs;
     } catch (error) {
       firstFailure ??= messageOf(error);
     }
-    ended += 1;
-  };
-  for (let at = 0; at < requests; at++) {
-    while (performance.now() < plannedMs(at)) {
-      await delay(Math.max(1, plannedMs(at) - performance.now()));
-    }
-    void send(at);
-  }
-  while (ended < requests && performance.now() < plannedMs(requests) + timeoutMs) {
-    await delay(10);
-  }
+  });
   const failures = timesMs.filter((each) => each === Infinity).length;
   return {
     requests,
@@ -132,6 +120,28 @@ export async function runMix(
     failures,
     firstFailure: failures === 0 ? null : (firstFailure ?? `no answer within ${timeoutMs} ms`),
   };
+}
+
+/** Begins a request `rate` times a second. Resolves to the number of those that have not ended. */
+export async function atRate(
+  rate: number,
+  seconds: number,
+  send: (at: number, plannedMs: number) => Promise<void>,
+): Promise<number> {
+  const requests = rate * seconds;
+  const startMs = performance.now();
+  const plannedMs = (at: number): number => startMs + (1000 * at) / rate;
+  let ended = 0;
+  for (let at = 0; at < requests; at++) {
+    while (performance.now() < plannedMs(at)) {
+      await delay(Math.max(1, plannedMs(at) - performance.now()));
+    }
+    void send(at, plannedMs(at)).then(() => (ended += 1));
+  }
+  while (ended < requests && performance.now() < plannedMs(requests) + timeoutMs) {
+    await delay(10);
+  }
+  return requests - ended;
 }
 
 function latenciesOf(timesMs: Float64Array): Latencies {

@@ -1,4 +1,5 @@
 import { ms, rate, type Report } from "../table.ts";
+import { churnRate, type Level } from "./churn.ts";
 import { keyBytes } from "./loads.ts";
 import type { Figures, Plan } from "./trial.ts";
 
@@ -9,6 +10,14 @@ const whole = (number: number): string => Math.round(number).toLocaleString("en"
 const mib = (bytes: number): string => `${whole(bytes / 2 ** 20)} MiB`;
 const latency = (timeMs: number): string => (timeMs === Infinity ? "failed" : ms(timeMs));
 const requestMicros = ({ mix }: Figures): number => (1e6 * mix.cpuSeconds) / mix.requests;
+
+/** Returns the row for one figure of the churn, in its first and in its last third. */
+function churnRow(label: string, cell: (level: Level) => string): Row {
+  return [
+    `churn: ${label}, early and late`,
+    ({ churn }) => (churn ? `${cell(churn.first)}, ${cell(churn.last)}` : ""),
+  ];
+}
 
 function rowsOf({ valueBytes }: Plan): readonly Row[] {
   const dataBytes = (it: Figures): number => it.copies * it.keys * (keyBytes + valueBytes);
@@ -37,6 +46,20 @@ function rowsOf({ valueBytes }: Plan): readonly Row[] {
     ["disk of a node, peak", (it) => mib(it.peakDiskBytes)],
     ["disk of a node, after the mix", (it) => mib(it.diskBytes)],
     ["a node is ready after a kill", (it) => `${it.readySeconds.toFixed(1)} s`],
+    [
+      "then a lock of 3 s is free",
+      (it) => (it.lockSeconds ? `${it.lockSeconds.toFixed(1)} s` : ""),
+    ],
+    churnRow("own memory", ({ ownMiB }) => `${whole(ownMiB)} MiB`),
+    churnRow("disk", ({ diskBytes }) => mib(diskBytes)),
+    churnRow("page of random keys", ({ randomPageMs }) => ms(randomPageMs)),
+    churnRow("page of ascending keys", ({ ascendingPageMs }) => ms(ascendingPageMs)),
+    [
+      "churn: processor time for a key",
+      ({ churn }) =>
+        churn ? `${whole((1e6 * churn.cpuSeconds) / churn.seconds / churnRate)} µs` : "",
+    ],
+    ["churn: failed requests", ({ churn }) => (churn ? whole(churn.failures) : "")],
   ];
 }
 

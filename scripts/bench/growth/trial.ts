@@ -5,7 +5,8 @@ import { quotaBytes } from "../etcd-cluster.ts";
 import { cpuSecondsOf, settle } from "../measure.ts";
 import { type Store, withEtcd, withFlotilla } from "../store.ts";
 import { sum, timeOf } from "../table.ts";
-import { type Driver, driverOf } from "./drivers.ts";
+import { type ChurnResult, runChurn } from "./churn.ts";
+import { type Driver, driverOf, flotillaDriver, type Send } from "./drivers.ts";
 import { keyBytes, type KeySet, loadKeys, type MixResult, runMix } from "./loads.ts";
 
 /** Settings that are the same for all stores and sizes. */
@@ -17,6 +18,8 @@ export interface Plan {
   readonly rate: number;
   readonly seconds: number;
   readonly warmupSeconds: number;
+  /** Length of the churn of expiring keys, or 0. */
+  readonly churnSeconds: number;
   /** The memory budget of a node of Flotilla, or null for its default. */
   readonly budgetMiB: number | null;
   /** Directory for the data of the stores. */
@@ -28,6 +31,8 @@ export interface Entrant {
   readonly name: string;
   readonly dialect: "flotilla" | "etcd";
   readonly checkout?: string;
+  /** Whether every key gets a time to live, and every tenth one a delayed job beside it. */
+  readonly expires?: boolean;
 }
 
 /** The duration of a phase, and the resources that all nodes together have used in it. */
@@ -55,6 +60,9 @@ export interface Figures {
   readonly peakDiskBytes: number;
   readonly diskBytes: number;
   readonly readySeconds: number;
+  /** The time from then on until a lock of 3 s from before the kill is free. */
+  readonly lockSeconds?: number;
+  readonly churn?: Cost & ChurnResult;
 }
 
 /** A running store. */
@@ -76,11 +84,12 @@ const etcdWarmUpSecondsMax = 10;
 
 /** Starts a new cluster, warms it up, and measures it with this number of keys. */
 export function runTrial(entrant: Entrant, count: number, plan: Plan): Promise<Figures> {
-  const keys: KeySet = { prefix: "item/", count, valueBytes: plan.valueBytes };
+  const times = entrant.expires === true ? { ttl: "24h" } : undefined;
+  const keys: KeySet = { prefix: "item/", count, valueBytes: plan.valueBytes, times };
   const use = async (subject: Subject): Promise<Figures> => {
     const driver = driverOf(subject.store);
     try {
-      await warmUp(subject.store, driver, plan);
+      await warmUp(subject.store, driver, { ...keys, prefix: "warm/", count: warmUpKeys }, plan);
       return { store: entrant.name, keys: count, ...(await measure(subject, driver, keys, plan)) };
     } finally {
       driver.close();
@@ -130,12 +139,11 @@ function onEtcd(
 }
 
 /** Runs both loads on a few other keys, until the nodes have compiled their code. */
-async function warmUp(store: Store, driver: Driver, plan: Plan): Promise<void> {
-  const { rate, warmupSeconds, valueBytes } = plan;
+async function warmUp(store: Store, driver: Driver, keys: KeySet, plan: Plan): Promise<void> {
+  const { rate, warmupSeconds } = plan;
   if (warmupSeconds === 0) {
     return;
   }
-  const keys: KeySet = { prefix: "warm/", count: warmUpKeys, valueBytes };
   for (let round = 0; round < warmUpLoads; round++) {
     await loadKeys(driver, keys);
   }
@@ -172,14 +180,45 @@ async function measure(
   const load = await withCost(store, async () => ({
     repeatedBatches: await loadKeys(driver, keys),
   }));
+  if (keys.times !== undefined) {
+    const count = Math.ceil(keys.count / 10);
+    await loadKeys(driver, { ...keys, prefix: "jobs/", count, times: { delay: "24h" } });
+  }
   clearInterval(diskTimer);
   const mix = await withCost(store, () => runMix(driver, keys, plan));
   clearInterval(memoryTimer);
   noteMemory();
   const diskBytes = await noteDisk();
-  await killLast();
-  const readySeconds = (await timeOf(startLast)) / 1000;
-  return { copies, load, mix, ...peaks, diskBytes, readySeconds };
+  const figures = { copies, load, mix, ...peaks, diskBytes };
+  const restart = async (): Promise<number> => {
+    await killLast();
+    return (await timeOf(startLast)) / 1000;
+  };
+  if (keys.times === undefined) {
+    return { ...figures, readySeconds: await restart() };
+  }
+  const { send, close } = flotillaDriver(store.urls);
+  const look = async () => ({
+    ownMiB: Math.max(...store.pids().map((pid) => usageOf(pid).ownMiB)),
+    diskBytes: await noteDisk(),
+  });
+  try {
+    const churn =
+      plan.churnSeconds > 0 &&
+      (await withCost(store, () => runChurn(send, plan.churnSeconds, look)));
+    await acquire(send, "dead");
+    const readySeconds = await restart();
+    const lockSeconds = (await timeOf(() => acquire(send, "next"))) / 1000;
+    return { ...figures, readySeconds, lockSeconds, ...(churn && { churn }) };
+  } finally {
+    close();
+  }
+}
+
+/** Takes a lock of 3 s. The first attempt may meet a connection to the killed node. */
+async function acquire(send: Send, owner: string): Promise<void> {
+  const ask = () => send("POST", "/v1/locks/leader?wait=60s", JSON.stringify({ owner, ttl: "3s" }));
+  await ask().catch(ask);
 }
 
 async function withCost<T>(store: Store, run: () => Promise<T>): Promise<T & Cost> {

@@ -5,6 +5,7 @@ import { join, resolve } from "node:path";
 import { parseArgs } from "node:util";
 import { versionOf } from "../../lib/ecosystem.ts";
 import { runProgram } from "../../lib/program.ts";
+import { churnSecondsMin } from "../growth/churn.ts";
 import { numberOf } from "../growth/numbers.ts";
 import { lineOf, reportOf } from "../growth/report.ts";
 import { type Entrant, type Figures, type Plan, runTrial } from "../growth/trial.ts";
@@ -16,6 +17,8 @@ const options = {
   keys: { type: "string", default: "30000,300000,3000000" },
   nodes: { type: "string", default: "3" },
   "no-etcd": { type: "boolean", default: false },
+  "no-expiring": { type: "boolean", default: false },
+  churn: { type: "string", default: "120" },
   release: { type: "string" },
   rate: { type: "string", default: "1000" },
   seconds: { type: "string", default: "60" },
@@ -37,6 +40,7 @@ function planOf(values: Values, directory: string): Plan {
     rate: numberOf("rate", values.rate, 5),
     seconds: numberOf("seconds", values.seconds),
     warmupSeconds: numberOf("warmup", values.warmup, 0),
+    churnSeconds: values.churn === "0" ? 0 : numberOf("churn", values.churn, churnSecondsMin),
     budgetMiB: budget === undefined ? null : numberOf("budget-mib", budget),
     directory,
   };
@@ -44,6 +48,9 @@ function planOf(values: Values, directory: string): Plan {
 
 function entrantsOf(values: Values): readonly Entrant[] {
   const entrants: Entrant[] = [{ name: "Flotilla", dialect: "flotilla" }];
+  if (!values["no-expiring"]) {
+    entrants.push({ name: "Flotilla with ttl", dialect: "flotilla", expires: true });
+  }
   if (values.release !== undefined) {
     entrants.push({ name: "release", dialect: "flotilla", checkout: resolve(values.release) });
   }
