@@ -38,7 +38,10 @@ export const features: Readonly<Record<string, Feature>> = {
     gate: ["e2e/recovery", "e2e/halted-shard"],
   },
   watches: { pattern: /watch|follow\b/, gate: ["e2e/watch"] },
-  locks: { pattern: /lock|ttl|time-to-live|expiry|holding|fences/, gate: ["e2e/locks"] },
+  locks: {
+    pattern: /lock|ttl|time-to-live|expiry|holding|fences/,
+    gate: ["e2e/locks", "e2e/expiry-upgrade"],
+  },
   queues: { pattern: /queue/, gate: ["queues/workers-and-nodes-die"] },
   transactions: { pattern: /transaction|bank|serializ/, gate: ["client/transactions/cluster"] },
   resharding: { pattern: /reshard|shard-|-shards|arc-|-moves|resizing/, gate: ["e2e/shard-jobs"] },

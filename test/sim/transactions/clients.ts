@@ -356,11 +356,14 @@ function unchanged(key: string, list: readonly string[]) {
   return { key: bytes(key), target: "version", operator: "equal", operand: list.length } as const;
 }
 
-/** Sorts the fields of an object, and leaves out one that does not travel between nodes. */
+/** The fields of a stored record that do not travel between nodes. */
+const storedOnly = /^(deadlineRevision|dueMs|delay)$/;
+
+/** Sorts the fields of an object, and leaves those out. */
 function sorted(_name: string, value: unknown): unknown {
   if (typeof value !== "object" || value === null || Array.isArray(value)) {
     return value;
   }
-  const fields = Object.entries(value).filter(([name]) => name !== "deadlineRevision");
+  const fields = Object.entries(value).filter(([name]) => !storedOnly.test(name));
   return Object.fromEntries(fields.sort(([a], [b]) => a.localeCompare(b)));
 }
