@@ -194,11 +194,21 @@ describe("the API's description", () => {
       { op: "get", key: "a" },
       { op: "put", key: "a", value: "", previous: true },
     ];
+    const sliding = [
+      { op: "touch", key: "{s}n", ttl: "none" },
+      { op: "increment", key: "{s}n", ttl: "5s" },
+      { op: "touch", key: "{s}n", ttl: "5s", record: true },
+      { op: "touch", key: "{s}n", ttl: "none", record: true },
+    ];
     const requests = [
       ["/v1/kv/{key}", "put", "/v1/kv/a?previous=1", "x"],
       ["/v1/kv/{key}", "put", "/v1/kv/a?previous=1", "x"],
       ["/v1/kv/{key}", "post", "/v1/kv/n?op=increment", undefined],
       ["/v1/kv/{key}", "post", "/v1/kv/n?op=touch&ttl=5s", undefined],
+      ["/v1/kv/{key}", "post", "/v1/kv/n?op=increment", undefined],
+      ["/v1/kv/{key}", "post", "/v1/kv/n?op=touch&ttl=5s&record=true", undefined],
+      ["/v1/txn", "post", "/v1/txn", { success: sliding }],
+      ["/v1/batch", "post", "/v1/batch", { operations: sliding }],
       ["/v1/kv/{key}", "get", "/v1/kv/none", undefined],
       ["/v1/kv/{key}", "get", "/v1/kv/a?x=1", undefined],
       ["/v1/kv/{key}", "delete", "/v1/kv/a?previous=1", undefined],

@@ -195,6 +195,16 @@ test("a user over its limit renews its announced keys, but not without bound", a
   assert.equal((await shop("POST", "kv/a?op=touch&ttl=1m")).statusCode, 200);
 });
 
+test("a touch that returns its record, or is in a batch, counts as work", async (context) => {
+  const { shop, other } = await scene(context, 3);
+  await other("PUT", "kv/a?ttl=1m", "here");
+  const touch = async (record: boolean) =>
+    (await shop("POST", `kv/a?op=touch&ttl=1m&record=${record}`)).statusCode;
+  const operation = { op: "touch", key: "a", ttl: "1m" };
+  await shop("POST", "batch", { operations: [operation, operation] });
+  assert.deepEqual([await touch(true), await touch(true), await touch(false)], [200, 429, 200]);
+});
+
 test("a job that is finished with writes waits for the limit as long as it is held", async (context) => {
   const { server, other, access, meter, limit } = await scene(context, 1);
   await other("PUT", "kv/{q}/1", "job");

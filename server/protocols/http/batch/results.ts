@@ -20,18 +20,23 @@ export function jsonBatchResult(each: BatchResult, requestId: string): object {
     return { op, ...jsonKey(key), ...problemOf(each.error, requestId) };
   }
   if (each.type === "read") {
-    const record = jsonRecord(each.record);
-    const item = { ...record, expires_in_ms: record.expires_in_ms ?? null };
-    return { op, status: 200, ...jsonKey(key), record: item };
+    return { op, status: 200, ...jsonKey(key), record: asItem(jsonRecord(each.record)) };
   }
   const { operation, result, isAbridged } = each;
+  const change: { readonly record?: object } = jsonChange(operation, result, isAbridged);
   return {
     op,
     status: "created" in result && result.created ? 201 : 200,
     ...jsonKey(key),
     revision: String(result.revision),
-    ...jsonChange(operation, result, isAbridged),
+    ...change,
+    ...(change.record && { record: asItem(change.record) }),
   };
+}
+
+/** The `record` of a batch always has `expires_in_ms`, like the items of a list. */
+function asItem(record: { readonly expires_in_ms?: number }): object {
+  return { ...record, expires_in_ms: record.expires_in_ms ?? null };
 }
 
 /** Converts the answer to a transaction to JSON. `ran` is the branch that it has chosen. */

@@ -31,8 +31,13 @@ export function admissionKindOf({ method = "", url = "" }: Head, route: string):
   if (/[?&]wait=/.test(url)) {
     return "waiting";
   }
-  const isKeeping = /[?&]op=(acknowledge|touch)\b/.test(url) && !/[?&]record\b/.test(url);
+  const isKeeping = /[?&]op=(acknowledge|touch)\b/.test(url) && !asksForRecord(url);
   return method === "POST" && isKeeping ? "keeping" : "short";
+}
+
+/** A touch that returns its key is a read, and no renewal. */
+function asksForRecord(url: string): boolean {
+  return ![null, "false", "0"].includes(new URLSearchParams(splitTarget(url).query).get("record"));
 }
 
 function paymentOf(meter: UserMeter, { method = "", url = "" }: Head, route: string): Payment {
@@ -44,8 +49,7 @@ function paymentOf(meter: UserMeter, { method = "", url = "" }: Head, route: str
     return parameterOf(query, "wait") ? "unless_idle" : "at_once";
   }
   const operation = route.startsWith("/v1/kv") && parameterOf(query, "op");
-  // A touch that returns its key is a read.
-  const isRenewal = operation === "touch" && parameterOf(query, "record") === null;
+  const isRenewal = operation === "touch" && !asksForRecord(url);
   const isFree = operation === "acknowledge" || (isRenewal && meter.takeTouch());
   return isFree ? "free" : "at_once";
 }
