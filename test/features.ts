@@ -40,7 +40,7 @@ export const features: Readonly<Record<string, Feature>> = {
   watches: { pattern: /watch|follow\b/, gate: ["e2e/watch"] },
   locks: {
     pattern: /lock|ttl|time-to-live|expiry|holding|fences/,
-    gate: ["e2e/locks", "e2e/expiry-upgrade"],
+    gate: ["e2e/locks", "e2e/expiry-upgrade", "client/sliding-expiry"],
   },
   queues: { pattern: /queue/, gate: ["queues/workers-and-nodes-die"] },
   transactions: { pattern: /transaction|bank|serializ/, gate: ["client/transactions/cluster"] },

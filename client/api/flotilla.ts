@@ -2,6 +2,7 @@ import { lendKeepOpen, stoppable, stoppableBatches } from "../base/cancellation.
 import { badRequest, type FlotillaError } from "../base/errors.ts";
 import type {
   DeleteResult,
+  IncrementResult,
   Operation,
   PutResult,
   ResultsOf,
@@ -50,6 +51,7 @@ import {
   type CompactOptions,
   type DeleteOptions,
   type DeletePrefixOptions,
+  type IncrementOptions,
   type KeyOptions,
   type ListOptions,
   type LoadOptions,
@@ -58,6 +60,7 @@ import {
   type PutOptions,
   type RangeOptions,
   type ReadOptions,
+  type TouchOptions,
   type TransactionOptions,
   type UpdateJsonOptions,
   type WatchOptions,
@@ -252,11 +255,11 @@ export class FlotillaClient implements AsyncDisposable {
     return this.#caller.keepOpenFor(deletePrefix(this.#caller, prefix, options));
   }
 
+  /** Adds to a decimal number, and returns the sum with the time until the key expires. */
+  increment(key: Key, options: IncrementOptions & { withExpiry: true }): Promise<IncrementResult>;
   /** Adds `by` (default 1) to a decimal number, and returns the sum. A missing key counts as 0. */
-  async increment(
-    key: Key,
-    given: KeyOptions & { readonly by?: number | bigint; readonly ttl?: Ttl } = {},
-  ): Promise<bigint> {
+  increment(key: Key, options?: IncrementOptions<false>): Promise<bigint>;
+  async increment(key: Key, given: IncrementOptions = {}): Promise<unknown> {
     return this.#caller.keepOpenFor(increment(this.#caller, key, checkOptions("increment", given)));
   }
 
@@ -271,8 +274,15 @@ export class FlotillaClient implements AsyncDisposable {
     );
   }
 
+  /** Sets a new time to live, and returns the entry, or null if there is no such key. */
+  touch(
+    key: Key,
+    ttl: Duration | "none",
+    options: TouchOptions & { record: true },
+  ): Promise<Entry | null>;
   /** Sets a new time to live. Returns false if there is no such key. */
-  async touch(key: Key, ttl: Duration | "none", options: KeyOptions = {}): Promise<boolean> {
+  touch(key: Key, ttl: Duration | "none", options?: TouchOptions<false>): Promise<boolean>;
+  async touch(key: Key, ttl: Duration | "none", options: TouchOptions = {}): Promise<unknown> {
     return this.#caller.keepOpenFor(touch(this.#caller, key, ttl, checkOptions("touch", options)));
   }
 

@@ -4,6 +4,7 @@ import type { FlotillaError } from "../base/errors.ts";
 import type {
   Comparison,
   DeleteResult,
+  IncrementResult,
   Operation,
   PutResult,
   ResultsOf,
@@ -152,10 +153,12 @@ export class PrefixView {
     return this.#client.deletePrefix(this.#prefixed(prefix), options);
   }
 
-  async increment(
+  increment(
     key: Key,
-    given: calls.KeyOptions & { readonly by?: number | bigint; readonly ttl?: Ttl } = {},
-  ): Promise<bigint> {
+    options: calls.IncrementOptions & { withExpiry: true },
+  ): Promise<IncrementResult>;
+  increment(key: Key, options?: calls.IncrementOptions<false>): Promise<bigint>;
+  async increment(key: Key, given: object = {}): Promise<unknown> {
     return this.#client.increment(this.#scope.key(key), this.#options("increment", given));
   }
 
@@ -167,8 +170,15 @@ export class PrefixView {
     return this.#client.append(this.#scope.key(key), value, this.#options("append", given));
   }
 
-  async touch(key: Key, ttl: Duration | "none", given: calls.KeyOptions = {}): Promise<boolean> {
-    return this.#client.touch(this.#scope.key(key), ttl, this.#options("touch", given));
+  touch(
+    key: Key,
+    ttl: Duration | "none",
+    options: calls.TouchOptions & { record: true },
+  ): Promise<Entry | null>;
+  touch(key: Key, ttl: Duration | "none", options?: calls.TouchOptions<false>): Promise<boolean>;
+  async touch(key: Key, ttl: Duration | "none", given: object = {}): Promise<unknown> {
+    const options = this.#options("touch", given);
+    return this.#scope.result(await this.#client.touch(this.#scope.key(key), ttl, options));
   }
 
   list(given: calls.ListOptions = {}): AsyncGenerator<Entry> {

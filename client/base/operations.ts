@@ -44,6 +44,14 @@ export interface DeleteResult {
   readonly previous?: Entry | null;
 }
 
+/** The result of an increment with `withExpiry`. */
+export interface IncrementResult {
+  /** The sum. */
+  readonly value: bigint;
+  /** Time until the key expires. Null if it does not expire. */
+  readonly expiresInMs: number | null;
+}
+
 /**
  * A read in a batch or a transaction. Its result is an `Entry`, or null if there is no such key.
  */
@@ -93,13 +101,26 @@ export interface AppendOperation {
   readonly ttl?: Ttl;
 }
 
+/**
+ * A new time to live in a batch or a transaction. Its result is whether the key exists. With
+ * `record`, it is an `Entry`, or null.
+ */
+export interface TouchOperation {
+  readonly op: "touch";
+  readonly key: Key;
+  readonly ttl: Duration | "none";
+  readonly ifRevision?: string;
+  readonly record?: boolean;
+}
+
 /** One operation of a batch or a transaction. */
 export type Operation =
   | GetOperation
   | PutOperation
   | DeleteOperation
   | IncrementOperation
-  | AppendOperation;
+  | AppendOperation
+  | TouchOperation;
 
 /** The result of one operation. */
 export type ResultOf<Of extends Operation> = Of extends GetOperation
@@ -110,7 +131,12 @@ export type ResultOf<Of extends Operation> = Of extends GetOperation
       ? DeleteResult
       : Of extends IncrementOperation
         ? bigint
-        : { readonly revision: string };
+        : Of extends TouchOperation
+          ? TouchResult<"record" extends keyof Of ? Of["record"] : false>
+          : { readonly revision: string };
+
+/** The result of a touch, by its option `record`. */
+export type TouchResult<WithRecord> = WithRecord extends true ? Entry | null : boolean;
 
 /** The results of several operations, in their order. */
 export type ResultsOf<Of extends readonly Operation[]> = {

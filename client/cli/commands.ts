@@ -122,6 +122,13 @@ const keyCommands: readonly (CommandDescription | LocalCommandDescription)[] = [
     load: async () => (await import("./keys/keys.ts")).incr,
   },
   {
+    usage: "touch <key> <ttl>",
+    summary: "give a key a new time to live, such as 30m, or none",
+    options: { "--get": "also print the value" },
+    examples: ["flotilla touch session/42 1h", "flotilla touch session/42 30m --get"],
+    load: async () => (await import("./keys/keys.ts")).touch,
+  },
+  {
     usage: "cas <key> <revision> [value]",
     summary: "store a value if the key has this revision, or if it does not exist (revision none)",
     options: emptyOption,

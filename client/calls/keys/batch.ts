@@ -1,13 +1,14 @@
 import { randomName } from "../../base/encoding.ts";
-import { FlotillaError, isFinal } from "../../base/errors.ts";
+import { afterChange, FlotillaError, isFinal } from "../../base/errors.ts";
 import type { Operation } from "../../base/operations.ts";
 import { milliseconds, now } from "../../base/time.ts";
-import { fixedKey, keyBytes, type Key } from "../../base/values.ts";
+import { keyBytes, type Key } from "../../base/values.ts";
 import type { ApiAnswer, ApiRequest, Caller } from "../../connection/caller.ts";
 import { answerWith, isWorthRepeating } from "../../connection/failed-attempt.ts";
 import * as wire from "../../connection/http/wire.ts";
 import { loadAll } from "../large/load.ts";
-import type { KeyOptions, LoadOptions } from "../shared/options.ts";
+import { callOptionsOf, type KeyOptions, type LoadOptions } from "../shared/options.ts";
+import { peekEntry } from "../shared/read.ts";
 import { noteWritten } from "./group-keys.ts";
 
 /** Maximum number of attempts of a batch. Few are enough, because a node waits for a leader. */
@@ -22,7 +23,7 @@ export async function runBatch(
 ): Promise<readonly unknown[]> {
   const body = { operations: given.map(wire.operationJson) };
   // The program may change its operations before the answer arrives.
-  const operations = given.map(({ op, key }) => ({ op, key: fixedKey(key) }));
+  const operations = body.operations.map(wire.operationOf);
   const { idempotencyKey = randomName() } = options;
   const deadlineMs = now() + milliseconds(options.timeout ?? caller.timeoutMs);
   let results: readonly wire.Document[] = [];
@@ -74,8 +75,26 @@ export async function runBatch(
     return resultOrError(operation, isOpen ? { ...result, applied: "unknown" } : result);
   });
   noteResults(caller, body.operations, results);
+  await readOmitted(caller, operations, results, outcomes, options);
   await loadAll(caller, outcomes, options);
   return outcomes;
+}
+
+/** Reads the records of touches that were too large for the answer. An error becomes the result. */
+async function readOmitted(
+  caller: Caller,
+  operations: readonly wire.SentOperation[],
+  results: readonly wire.Document[],
+  outcomes: unknown[],
+  options: KeyOptions,
+): Promise<void> {
+  for (const [at, { key }] of operations.entries()) {
+    if (results[at]?.["record_omitted"] === true) {
+      outcomes[at] = await peekEntry(caller, key, callOptionsOf(options)).catch((error: unknown) =>
+        error instanceof FlotillaError ? afterChange(error) : Promise.reject(error),
+      );
+    }
+  }
 }
 
 function noteResults(
@@ -118,9 +137,9 @@ export function postJson(
   );
 }
 
-function resultOrError(operation: Pick<Operation, "op" | "key">, result: wire.Document) {
-  if (result["code"] === undefined) {
-    return wire.operationResultOf(operation, result);
-  }
-  return result["code"] === "not_found" ? null : wire.errorOf(result);
+function resultOrError(operation: wire.SentOperation, result: wire.Document) {
+  const isMiss = result["code"] === "not_found" && ["get", "touch"].includes(operation.op);
+  return result["code"] === undefined || isMiss
+    ? wire.operationResultOf(operation, result)
+    : wire.errorOf(result);
 }

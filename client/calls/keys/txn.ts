@@ -54,7 +54,7 @@ export async function runTransaction(
     }
     const isWrittenLater = operations
       .slice(at)
-      .some((each) => each.op !== "get" && String(each.key) === String(read));
+      .some((each) => !["get", "touch"].includes(each.op) && String(each.key) === String(read));
     const entry = isWrittenLater ? null : await peekEntry(caller, read, call).catch(() => null);
     if (entry === null || BigInt(entry.revision) > BigInt(revision)) {
       const branch = succeeded ? "success" : "failure";

@@ -103,9 +103,9 @@ const optionsByMethod = {
   enqueue,
   delete: { ...write, ifRevision: "any", previous: "boolean" },
   deletePrefix: { ...write, onDeleted: "function" },
-  increment: { ...write, by: "integer", ttl: "any" },
+  increment: { ...write, by: "integer", ttl: "any", withExpiry: "boolean" },
   append: { ...write, ttl: "any" },
-  touch: write,
+  touch: { ...write, ifRevision: "any", record: "boolean" },
   list: { ...range, keysOnly: "boolean", reverse: "boolean", limit: "count" },
   count: range,
   watch: {
@@ -171,6 +171,7 @@ const membersByOperation: Readonly<Record<Operation["op"], MemberKinds>> = {
   delete: { ...keyed, ifRevision: "any", previous: "boolean" },
   increment: { ...keyed, by: "integer", ttl: "any" },
   append: { ...keyed, value: "any", ttl: "any" },
+  touch: { ...keyed, ttl: "any", ifRevision: "any", record: "boolean" },
 };
 
 const targets: MemberKinds = {
@@ -364,7 +365,7 @@ export function checkOperations(name: string, operations: readonly Operation[]):
 export function checkWriteOptions(op: Operation["op"], given: object): void {
   refusePositional(op, given);
   const members = Object.entries(membersByOperation[op]).filter(
-    ([name]) => !["op", "key", "value", "previous"].includes(name),
+    ([name]) => !["op", "key", "value", "previous", "record"].includes(name),
   );
   checkMembers(`the options of ${op} in a transaction`, given, Object.fromEntries(members));
 }

@@ -66,6 +66,24 @@ export interface DeleteOptions extends KeyOptions {
   readonly previous?: boolean;
 }
 
+/** Options of an increment. */
+export interface IncrementOptions<WithExpiry extends boolean = boolean> extends KeyOptions {
+  /** The default is 1. */
+  readonly by?: number | bigint;
+  readonly ttl?: Ttl;
+  /** Whether the result has the sum together with the time until the key expires. */
+  readonly withExpiry?: WithExpiry;
+}
+
+/** Options of a touch. */
+export interface TouchOptions<WithRecord extends boolean = boolean>
+  extends KeyOptions, LoadOptions {
+  /** Treats a key with another revision like a missing one. */
+  readonly ifRevision?: string;
+  /** Whether the result is the entry, or null, in place of true or false. */
+  readonly record?: WithRecord;
+}
+
 /** Options of `transaction`. The time limit is for all attempts together. */
 export interface TransactionOptions extends CallOptions, LoadOptions, Pick<KeyOptions, "fence"> {}
 

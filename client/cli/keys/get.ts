@@ -1,4 +1,5 @@
 /** The command `get`. Scripts call it in loops, so it does not load the whole client. */
+import type { Entry, Key } from "../../base/values.ts";
 import type { ReadOptions } from "../../calls/shared/options.ts";
 import { peekEntry } from "../../calls/shared/read.ts";
 import type { Caller } from "../../connection/caller.ts";
@@ -23,17 +24,25 @@ export async function get(input: Input): Promise<void> {
 
 async function printValue(input: Input, caller: Caller): Promise<void> {
   const key = keyArgument(input, input.argument(0));
-  const isJson = formatOf(input) === "json";
   const options = readOptionsOf(input);
-  const isStale = options.consistency === "stale";
-  const missing = (): never => {
-    throw new Exit(exitCodes.notFound, `there is no key ${keyText(key)}`);
-  };
-  if (!isJson && input.has("omitLarge")) {
+  if (formatOf(input) !== "json" && input.has("omitLarge")) {
     throw new UsageError("--omit-large needs -o json");
   }
   const wait = input.duration("wait") ?? 0;
-  const entry = (await peekEntry(caller, key, { ...options, wait })) ?? missing();
+  const entry = (await peekEntry(caller, key, { ...options, wait })) ?? missing(key);
+  await printEntry(input, caller, entry);
+}
+
+/** Ends the command, because a key does not exist. */
+export function missing(key: Key): never {
+  throw new Exit(exitCodes.notFound, `there is no key ${keyText(key)}`);
+}
+
+/** Prints the value of an entry, or with `-o json` all of it. A large value is streamed. */
+export async function printEntry(input: Input, caller: Caller, entry: Entry): Promise<void> {
+  const isJson = formatOf(input) === "json";
+  const options = readOptionsOf(input);
+  const isStale = options.consistency === "stale";
   if (isJson && (entry.large === undefined || input.has("omitLarge"))) {
     return printJson(entryJson(entry));
   }
@@ -49,7 +58,7 @@ async function printValue(input: Input, caller: Caller): Promise<void> {
       }
       return;
     }
-    await writeValue((await download(caller, key, options)) ?? missing());
+    await writeValue((await download(caller, entry.keyBytes, options)) ?? missing(entry.keyBytes));
   }
   if (process.stdout.isTTY) {
     print("");

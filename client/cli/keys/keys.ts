@@ -7,7 +7,7 @@ import { deletePrefix, throwWorst } from "../../calls/keys/delete-prefix.ts";
 import { listEntries } from "../../calls/keys/list.ts";
 import type { Caller } from "../../connection/caller.ts";
 import { Exit, exitCodes } from "../base/failure.ts";
-import { keyArgument, UsageError, type Input } from "../base/input.ts";
+import { durationOf, keyArgument, UsageError, type Input } from "../base/input.ts";
 import {
   confirmOrExit,
   entryJson,
@@ -23,7 +23,7 @@ import {
 } from "../base/output.ts";
 import type { Connection } from "../connect/settings.ts";
 import { storeArgument, writeEntryJson } from "../formats/large-values.ts";
-import { readOptionsOf } from "./get.ts";
+import { missing, printEntry, readOptionsOf } from "./get.ts";
 
 const lineFeed = Buffer.from("\n");
 
@@ -182,8 +182,27 @@ export async function incr(input: Input, { client }: Connection): Promise<void> 
   }
   const ttl = input.duration("ttl");
   const options = { by: BigInt(by), ...(ttl === undefined ? {} : { ttl }) };
-  const value = await client.increment(input.argument(0), options);
-  print(formatOf(input) === "json" ? JSON.stringify({ value: String(value) }) : String(value));
+  const key = input.argument(0);
+  if (formatOf(input) !== "json") {
+    return print(String(await client.increment(key, options)));
+  }
+  const { value, expiresInMs } = await client.increment(key, { ...options, withExpiry: true });
+  print(JSON.stringify({ value: String(value), expires_in_ms: expiresInMs }));
+}
+
+/** Sets a new time to live, and prints the value if `--get` asks for it. */
+export async function touch(input: Input, { client, caller }: Connection): Promise<void> {
+  const [key = "", text = ""] = input.args;
+  const ttl = text === "none" ? text : durationOf(text, "the time to live");
+  if (input.has("get")) {
+    const entry = await client.touch(key, ttl, { record: true, largeBytesMax: 0 });
+    return printEntry(input, caller, entry ?? missing(key));
+  }
+  if (!(await client.touch(key, ttl))) {
+    missing(key);
+  }
+  const sentence = ttl === "none" ? "never expires" : `expires in ${timeText(ttl)}`;
+  reportQuietly(input, { touched: true, ttl_ms: ttl === "none" ? null : ttl }, sentence);
 }
 
 /** Lists keys. */

@@ -23,6 +23,7 @@ const namesByOperation: Readonly<Record<string, readonly string[]>> = {
   delete: [...conditionNames, "previous"],
   increment: ["by", "ttl", ...conditionNames],
   append: [...valueNames, "ttl", ...conditionNames],
+  touch: ["ttl", ...conditionNames, "record"],
 };
 /** Members that name the target of a comparison in the client's form. */
 const shortTargets = ["value", "number", "revision", "createRevision", "version", "exists"];
@@ -47,7 +48,10 @@ export async function txn(input: Input, { caller }: Connection): Promise<void> {
   }
 }
 
-function resultJson(result: object | bigint | null): object | null {
+function resultJson(result: object | bigint | boolean | null): object | null {
+  if (typeof result === "boolean") {
+    return { touched: result };
+  }
   if (typeof result === "bigint") {
     return { value: String(result) };
   }
@@ -90,6 +94,7 @@ function operationOf(object: ObjectReader): Document {
     ttl: isNumber(ttl) ? `${Math.ceil(Number(ttl))}ms` : object.text("ttl"),
     by: object.integer("by"),
     previous: object.flag("previous"),
+    record: object.flag("record"),
   };
 }
 

@@ -381,6 +381,13 @@ export function operationJson(operation: Operation): Document {
       return { ...shared, by: String(operation.by ?? 1), ...ttlJson(operation.ttl) };
     case "append":
       return { ...shared, ...valueJson(operation.value), ...ttlJson(operation.ttl) };
+    case "touch":
+      return {
+        ...shared,
+        ...ttlJson(operation.ttl),
+        ...conditionJson(operation.ifRevision),
+        ...(operation.record === true ? { record: true } : {}),
+      };
     case "put":
       return {
         ...shared,
@@ -408,15 +415,12 @@ export function errorOf(result: Document): FlotillaError {
 }
 
 /** Reads the result of one operation. */
-export function operationResultOf(operation: Pick<Operation, "op" | "key">, document: Document) {
-  const { op, key } = operation;
+export function operationResultOf({ op, key, wantsRecord }: SentOperation, document: Document) {
   switch (op) {
-    case "get": {
-      const record = document["record"];
-      return record === null || record === undefined
-        ? null
-        : entryOf(documentOf(record), keyBytes(key));
-    }
+    case "get":
+      return recordOf(key, document);
+    case "touch":
+      return wantsRecord ? recordOf(key, document) : document["touched"] === true;
     case "put":
       return putResultOf(key, document);
     case "delete":
@@ -428,9 +432,18 @@ export function operationResultOf(operation: Pick<Operation, "op" | "key">, docu
   }
 }
 
-/** Reads the kind and the key of an operation in JSON. */
-export function operationOf(json: Document) {
-  return { op: json["op"] as Operation["op"], key: keyOf(json) };
+/** Reads the `record` in a result. Returns null if it has none. */
+export function recordOf(key: Key, { record }: Document): Entry | null {
+  return record ? entryOf(documentOf(record), keyBytes(key)) : null;
+}
+
+/** The parts of an operation that decide how its result is read. */
+export type SentOperation = Pick<Operation, "op" | "key"> & { readonly wantsRecord?: boolean };
+
+/** Reads an operation in JSON. */
+export function operationOf(json: Document): SentOperation {
+  const op = json["op"] as Operation["op"];
+  return { op, key: keyOf(json), wantsRecord: json["record"] === true };
 }
 
 /** A transaction in the form of the HTTP API. */

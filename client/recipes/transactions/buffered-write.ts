@@ -32,7 +32,7 @@ export function entryAfter(
   before: Entry | null,
   pending: BufferedWrite,
 ): Entry | null {
-  if (pending.op === "delete") {
+  if (pending.op === "delete" || (pending.op === "touch" && before === null)) {
     return null;
   }
   return new Entry({
@@ -58,6 +58,9 @@ function valueAfter(
       throw new NotDoneError({ code: "not_a_number", message });
     }
     return keyBytes(String(BigInt(number) + BigInt(text(json["by"]))));
+  }
+  if (op === "touch" && before !== null) {
+    return before.value;
   }
   const tail = valueOf(json);
   if (op === "put" || before === null) {

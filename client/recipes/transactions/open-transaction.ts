@@ -8,6 +8,7 @@ import type {
   Fence,
   IncrementOperation,
   PutOperation,
+  TouchOperation,
 } from "../../base/operations.ts";
 import type { PrefixScope } from "../../base/prefix-scope.ts";
 import { fixedKey, keyBytes, type Entry, type Key, type Value } from "../../base/values.ts";
@@ -23,6 +24,7 @@ import {
 } from "./buffered-write.ts";
 
 type OptionsOf<Of> = Omit<Of, "op" | "key" | "value" | "previous">;
+type TouchCondition = Pick<TouchOperation, "ifRevision">;
 
 /**
  * The argument of the function of `Flotilla.transaction`. Reads go to the cluster, and writes stay
@@ -46,6 +48,8 @@ export interface OpenTransaction {
   increment(key: Key, options?: OptionsOf<IncrementOperation>): void;
   /** Adds to the end of a value. It does not read the key, so it causes no conflict. */
   append(key: Key, value: string | Uint8Array, options?: OptionsOf<AppendOperation>): void;
+  /** Sets a new time to live, if the key exists. */
+  touch(key: Key, ttl: TouchOperation["ttl"], options?: TouchCondition): void;
   /** Commits only while this lock is held. A transaction has at most one fence. */
   fence(lock: Fence): void;
   /** Finishes a job of a queue with the commit. The job becomes the fence. */
@@ -140,6 +144,10 @@ export class TransactionRun implements OpenTransaction {
 
   append(key: Key, value: string | Uint8Array, options: OptionsOf<AppendOperation> = {}): void {
     this.#write({ op: "append", key, value }, options);
+  }
+
+  touch(key: Key, ttl: TouchOperation["ttl"], options: TouchCondition = {}): void {
+    this.#write({ op: "touch", key, ttl }, options);
   }
 
   fence(lock: Fence): void {
