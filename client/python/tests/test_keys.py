@@ -2,13 +2,14 @@
 
 import asyncio
 import threading
+import time
 from datetime import timedelta
 
 import pytest
 from support import PATIENCE
 
 import flotilla
-from flotilla import Append, Compare, Delete, Get, Increment, Put
+from flotilla import Append, Compare, Delete, Get, Increment, Put, Touch
 
 
 @pytest.mark.parametrize("name", ["a/../b", "ü +%&?#=", b"\xff\x00"])
@@ -58,6 +59,59 @@ def test_a_key_expires(client, key):
         assert client.touch(key, 0.05)
         assert [next(events).kind, next(events).kind] == ["put", "expire"]
     assert not client.touch(key, 1)
+
+
+def hours_of(timed):
+    return round(timed.expires_in / timedelta(hours=1))
+
+
+def test_a_touch_returns_the_entry_if_it_is_asked_to(client, key):
+    revision = client.put(key, "x", ttl=3600).revision
+    entry = client.touch(key, 7200, record=True, if_revision=revision)
+    assert (entry.key, entry.text, entry.revision, hours_of(entry)) == (key, "x", revision, 2)
+    with pytest.raises(flotilla.ConditionFailedError):
+        client.touch(key, 1, if_revision=revision + 1)
+    assert client.touch(key + "none", 1, record=True) is None
+    client.put(key, bytes(1_100_000))
+    assert client.touch(key, "none", record=True).value == bytes(1_100_000)
+
+
+def test_batches_and_transactions_touch_keys(client, key):
+    client.batch([Put(key, "x"), Put(key + "b", "y")])
+    reading = [Touch(key, 7200, record=True), Touch(key + "none", 1, record=True)]
+    operations = [*reading, Touch(key + "b", 3600), Touch(key + "none", 1)]
+    for entry, *others in client.batch(operations), client.txn(operations).results:
+        assert (entry.text, hours_of(entry), others) == ("x", 2, [None, True, False])
+    [stale] = client.batch([Touch(key, 1, if_revision=1)])
+    assert isinstance(stale, flotilla.ConditionFailedError)
+
+
+def test_a_repeated_touch_reads_a_long_record_again(connect, proxy, key):
+    client = connect(proxy.url, timeout=30)
+    client.put(key, bytes(40_000))
+    proxy.lose(1)
+    assert client.touch(key, 3600, record=True).value == bytes(40_000)
+    proxy.lose(1)
+    assert client.batch([Touch(key, 3600, record=True)])[0].value == bytes(40_000)
+
+
+def test_expires_in_is_the_remaining_time_however_the_key_was_read(client, key):
+    assert client.increment(key + "b", with_expiry=True) == flotilla.Incremented(1, None)
+    client.increment(key, ttl="new:1h")
+    time.sleep(0.2)
+    seen = [client.increment(key, ttl="new:1h", with_expiry=True)]
+    seen.append(client.txn([Increment(key), Get(key)]).results[1])
+    client.update([key, "other"], lambda entry, _: seen.append(entry) or [])
+    with client.watch(key=key, initial=True) as events:
+        seen.append(next(events).entry)
+    assert (seen[0].value, [hours_of(each) for each in seen]) == (2, [1, 1, 1, 1])
+    assert max(each.expires_in for each in seen) < timedelta(seconds=3599.9)
+
+
+def test_an_increment_reads_the_time_that_an_earlier_release_leaves_out(connect, proxy, key):
+    proxy.change = lambda piece: piece.replace(b'"expires_in_ms"', b'"other_member_"')
+    counted = connect(proxy.url, timeout=30).increment(key, ttl=3600, with_expiry=True)
+    assert (counted.value, hours_of(counted)) == (1, 1)
 
 
 def test_a_list_and_a_deletion_have_all_pages(client, key):

@@ -12,9 +12,19 @@ from ._core.errors import (
     OutcomeUnknownError,
     QueueEmptyError,
 )
-from ._core.operations import Append, Compare, Delete, Get, Increment, Operation, Put, TxnResult
+from ._core.operations import (
+    Append,
+    Compare,
+    Delete,
+    Get,
+    Increment,
+    Operation,
+    Put,
+    Touch,
+    TxnResult,
+)
 from ._core.queues import JobInfo, QueueCounts
-from ._core.values import Entry, Event, Holder, Written
+from ._core.values import Entry, Event, Holder, Incremented, Written
 
 __all__ = [
     "Append",
@@ -33,6 +43,7 @@ __all__ = [
     "Get",
     "Holder",
     "Increment",
+    "Incremented",
     "Job",
     "JobInfo",
     "Lock",
@@ -45,6 +56,7 @@ __all__ = [
     "Put",
     "QueueCounts",
     "QueueEmptyError",
+    "Touch",
     "TxnResult",
     "Written",
 ]

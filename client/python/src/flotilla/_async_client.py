@@ -13,9 +13,10 @@ from ._core import claims, keys, large, multi_key, prefixes, queues, worker
 from ._core import watch as watches
 from ._core.calls import Cluster
 from ._core.operations import Operation
+from ._core.overloads import IncrementMethod, TouchMethod
 from ._core.runtime import BlockReminder
 from ._core.steps import Flow, Plan, Upload
-from ._core.values import Duration, Entry, Event, Key
+from ._core.values import Duration, Entry, Event, Incremented, Key
 from ._io.async_work import AsyncWork
 from ._io.asynchronous import AsyncDriver, CancelShield, Items
 from ._io.connections import Pool
@@ -26,6 +27,7 @@ from ._io.unawaited import catch_up, recorded
 P = ParamSpec("P")
 T = TypeVar("T")
 L = TypeVar("L", bound="AsyncLock")
+Result = Coroutine[Any, Any, T]
 Body = AsyncIterable[bytes] | Iterable[bytes] | bytes
 
 
@@ -312,9 +314,9 @@ class AsyncClient:
     get = _call(keys.get)
     put = _change(keys.put)
     delete = _change(keys.delete)
-    increment = _change(keys.increment)
+    increment = cast(IncrementMethod[Result[int], Result[Incremented]], _change(keys.increment))
     append = _change(keys.append)
-    touch = _change(keys.touch)
+    touch = cast(TouchMethod[Result[bool], Result[Entry | None]], _change(keys.touch))
     renew_group = _change(keys.renew_group)
     delete_group = _change(keys.delete_group)
     list = _iterator(keys.scan)

@@ -19,9 +19,10 @@ from ._core import claims, keys, large, multi_key, prefixes, queues, worker
 from ._core import watch as watches
 from ._core.calls import Cluster
 from ._core.operations import Operation
+from ._core.overloads import IncrementMethod, TouchMethod
 from ._core.runtime import BlockReminder
 from ._core.steps import Flow, Plan, Upload
-from ._core.values import Duration, Entry, Event, Key
+from ._core.values import Duration, Entry, Event, Incremented, Key
 from ._io.blocking import ClaimThread, Items, close_pool, run, run_change
 from ._io.blocking_work import Work
 from ._io.connections import Pool
@@ -307,9 +308,9 @@ class Client:
     get = _call(keys.get)
     put = _change(keys.put)
     delete = _change(keys.delete)
-    increment = _change(keys.increment)
+    increment = cast(IncrementMethod[int, Incremented], _change(keys.increment))
     append = _change(keys.append)
-    touch = _change(keys.touch)
+    touch = cast(TouchMethod[bool, Entry | None], _change(keys.touch))
     renew_group = _change(keys.renew_group)
     delete_group = _change(keys.delete_group)
     list = _iterator(keys.scan)

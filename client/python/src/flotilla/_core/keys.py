@@ -2,10 +2,10 @@
 
 import hashlib
 import os
-from datetime import datetime
+from datetime import datetime, timedelta
 
 from .calls import TEST_SCOPE, Cluster, Request, call
-from .errors import NotDoneError, NotFoundError
+from .errors import NotDoneError, NotFoundError, OutcomeUnknownError
 from .pages import Pages
 from .steps import Emit, Flow, Plan
 from .values import (
@@ -13,6 +13,7 @@ from .values import (
     Duration,
     Entry,
     Fence,
+    Incremented,
     Key,
     ListConsistency,
     Ttl,
@@ -25,6 +26,7 @@ from .values import (
     integer_text,
     key64,
     key_of,
+    key_text,
     seconds,
     time_text,
     ttl_text,
@@ -60,6 +62,15 @@ def get(
     if entry.sha256 is not None and entry.sha256 != hashlib.sha256(answer.body).hexdigest():
         raise NotDoneError("the value does not have its SHA-256", "digest_mismatch")
     return entry
+
+
+def get_changed(cluster: Cluster, key: Key, timeout: Duration | None) -> Plan[Entry | None]:
+    """Reads a key after a change. An error must not claim that nothing was done."""
+    try:
+        return (yield from get(cluster, key, timeout=timeout))
+    except NotDoneError as error:
+        message = f"the change was applied, but reading the key has failed: {error}"
+        raise OutcomeUnknownError(message, error.code, error.problem) from error
 
 
 def put(
@@ -110,16 +121,29 @@ def increment(
     by: int = 1,
     *,
     ttl: Ttl | None = None,
+    with_expiry: bool = False,
     fence: Fence | None = None,
     idempotency_key: str | None = None,
     timeout: Duration | None = None,
-) -> Plan[int]:
-    """Adds to a counter, and returns its new value. A missing key counts as 0."""
+) -> Plan[int | Incremented]:
+    """Adds to a counter, and returns its new value. A missing key counts as 0.
+
+    With `with_expiry`, returns that value together with the time until the key expires.
+    """
     amount = integer_text("by", by)
     query = {"key64": key64(key), "op": "increment", "by": amount, "ttl": ttl_text(ttl)}
     request = Request("POST", "/v1/kv", query, write_headers(None, fence), members=("value",))
-    answer = yield from call(cluster, request.once(idempotency_key), timeout)
-    return int(answer.json()["value"])
+    document = (yield from call(cluster, request.once(idempotency_key), timeout)).json()
+    value = int(document["value"])
+    if not with_expiry:
+        return value
+    if "expires_in_ms" in document:
+        return Incremented(value, timedelta(milliseconds=document["expires_in_ms"]))
+    # Below feature level 9, no answer has the time.
+    entry = yield from get_changed(cluster, key, timeout)
+    if entry is None or entry.create_revision > int(document["revision"]):
+        return Incremented(value, timedelta(0))
+    return Incremented(value, entry.expires_in)
 
 
 def append(
@@ -145,18 +169,31 @@ def touch(
     key: Key,
     ttl: Ttl,
     *,
+    record: bool = False,
+    if_revision: int | None = None,
     fence: Fence | None = None,
     idempotency_key: str | None = None,
     timeout: Duration | None = None,
-) -> Plan[bool]:
-    """Starts the time to live of a key again, and returns whether the key exists."""
+) -> Plan[bool | Entry | None]:
+    """Starts the time to live of a key again, and returns whether the key exists.
+
+    With `record`, returns the entry, or None if there is no such key.
+    """
     query = {"key64": key64(key), "op": "touch", "ttl": ttl_text(ttl)}
-    request = Request("POST", "/v1/kv", query, write_headers(None, fence), members=("revision",))
+    query["record"] = "true" if record else None
+    headers = write_headers(if_revision, fence)
+    request = Request("POST", "/v1/kv", query, headers, members=("revision",))
     try:
-        yield from call(cluster, request.once(idempotency_key), timeout)
+        answer = yield from call(cluster, request.once(idempotency_key), timeout)
     except NotFoundError:
-        return False
-    return True
+        return None if record else False
+    if not record:
+        return True
+    found = answer.json().get("record")
+    # A record lacks a large value, and the answer to a repeated request lacks a long record.
+    if found is None or "large" in found:
+        return (yield from get_changed(cluster, key, timeout))
+    return entry_of(key_text(key), found)
 
 
 def renew_group(

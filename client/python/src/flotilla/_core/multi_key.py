@@ -6,6 +6,7 @@ from dataclasses import replace
 
 from .calls import FINAL_CODES, Cluster, Request, call
 from .errors import Failure, FlotillaError, NotDoneError, OutcomeUnknownError
+from .keys import get_changed
 from .latches import Latch
 from .operations import (
     Compare,
@@ -14,6 +15,7 @@ from .operations import (
     Operation,
     Put,
     Result,
+    Touch,
     TxnResult,
     compare_json,
     operation_json,
@@ -95,11 +97,22 @@ def run_batch(
             return result_of(operation, results[at])
         if isinstance(operation, Get):
             return None if failure.code == "not_found" else failure.error(False)
+        if isinstance(operation, Touch) and failure.code == "not_found":
+            return None if operation.record else False
         return failure.error(
             at in uncertain and failure.code not in FINAL_CODES, request.idempotency_key
         )
 
-    return [outcome(at, each) for at, each in enumerate(given)]
+    outcomes: list[Result | FlotillaError] = []
+    for at, operation in enumerate(given):
+        if not results[at].get("record_omitted"):
+            outcomes.append(outcome(at, operation))
+            continue
+        try:
+            outcomes.append((yield from get_changed(cluster, operation.key, timeout)))
+        except FlotillaError as error:
+            outcomes.append(error)
+    return outcomes
 
 
 def txn(

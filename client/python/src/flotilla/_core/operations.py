@@ -77,6 +77,17 @@ class Append:
 
 
 @dataclass(frozen=True)
+class Touch:
+    """Its result is whether the key exists. With `record`, it is an `Entry`, or None."""
+
+    key: Key
+    ttl: Ttl
+    _: KW_ONLY
+    record: bool = False
+    if_revision: int | None = None
+
+
+@dataclass(frozen=True)
 class Compare:
     """A condition of a transaction, such as `Compare("stock", "number", ">=", 3)`."""
 
@@ -86,7 +97,7 @@ class Compare:
     value: Value | int
 
 
-Operation: TypeAlias = Get | Put | Delete | Increment | Append
+Operation: TypeAlias = Get | Put | Delete | Increment | Append | Touch
 Result: TypeAlias = Entry | Written | bool | int | None
 
 
@@ -115,16 +126,18 @@ def operation_json(operation: Operation) -> Document:
             json.update(op="increment", by=integer_text("by", operation.by))
         case Append():
             json.update(value_json(operation.value), op="append")
+        case Touch():
+            json.update(op="touch", record=operation.record)
         case Put():
             content_type = type_of(operation.value, operation.content_type)
             json.update(value_json(operation.value), op="put", content_type=content_type)
-    if isinstance(operation, Put | Increment | Append) and operation.ttl is not None:
+    if isinstance(operation, Put | Increment | Append | Touch) and operation.ttl is not None:
         json["ttl"] = ttl_text(operation.ttl)
     if isinstance(operation, Put) and operation.delay is not None:
         json["delay"] = duration_text(operation.delay)
     if isinstance(operation, Put) and operation.at is not None:
         json["at"] = time_text(operation.at)
-    if isinstance(operation, Put | Delete) and operation.if_revision is not None:
+    if isinstance(operation, Put | Delete | Touch) and operation.if_revision is not None:
         if operation.if_revision:
             json["if_match"] = integer_text("if_revision", operation.if_revision)
         else:
@@ -144,7 +157,9 @@ def compare_json(compare: Compare) -> Document:
 
 def result_of(operation: Operation, document: Document) -> Result:
     match operation:
-        case Get():
+        case Touch(record=False):
+            return bool(document.get("touched"))
+        case Get() | Touch():
             if document.get("record_omitted"):
                 message = "the request was applied, but a value was lost with its first answer"
                 raise OutcomeUnknownError(message, "answer_lost", document)

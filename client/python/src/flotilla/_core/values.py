@@ -78,6 +78,15 @@ class Written:
 
 
 @dataclass(frozen=True)
+class Incremented:
+    """The result of an increment with `with_expiry`."""
+
+    value: int
+    #: None if the key does not expire.
+    expires_in: timedelta | None
+
+
+@dataclass(frozen=True)
 class Event:
     """What a watch reports. After `reset`, forget your copy: the state follows, then `synced`."""
 
