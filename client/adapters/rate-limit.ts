@@ -1,6 +1,5 @@
 /** The entry point `flotilla/rate-limit`. */
 import type { FlotillaClient } from "../api/flotilla.ts";
-import { FlotillaError } from "../base/errors.ts";
 import { CircuitBreaker } from "./circuit-breaker.ts";
 import {
   checkArguments,
@@ -149,24 +148,19 @@ async function run(
   key: string,
   calls: readonly PendingCall<Call, Count>[],
 ): Promise<void> {
-  let last = await read(client, key).catch((error: unknown) => {
-    // Counting needs no right to read.
-    const isDenied = error instanceof FlotillaError && error.status === 403;
-    if (isDenied && calls.every(({ call }) => typeof call === "object")) {
-      return { current: 0, ttl: 0 };
-    }
-    throw error;
-  });
+  let last: Count | undefined;
   let counted: Count[] = [];
   for (const [at, waiting] of calls.entries()) {
     const { call } = waiting;
+    if (typeof call === "object") {
+      if (counted.length === 0) {
+        counted = (await count(client, key, call, alikeFrom(calls, at, call))).reverse();
+      }
+      last = counted.pop();
+    }
+    last ??= await read(client, key);
     if (call === "refund") {
       last = await refund(client, key, last);
-    } else if (call !== "read") {
-      if (counted.length === 0) {
-        counted = (await count(client, key, call, alikeFrom(calls, at, call), last)).reverse();
-      }
-      last = counted.pop() ?? last;
     }
     waiting.resolve({ ...last });
   }
@@ -198,37 +192,36 @@ async function count(
   key: string,
   { windowMs, max, settings: { continueExceeding, exponentialBackoff } }: Request,
   by: number,
-  before: Count,
 ): Promise<Count[]> {
   const ttl = ttlOf(windowMs);
   const restarts = (continueExceeding || exponentialBackoff) && Number.isFinite(max);
   const allowed = restarts ? Math.max(0, Math.floor(max)) : Infinity;
-  let sum: bigint;
-  if (allowed >= by && allowed <= Number.MAX_SAFE_INTEGER) {
-    const { results } = await client.txn({
-      compare: [{ key, is: ">", number: allowed - by }],
-      success: [{ op: "increment", key, by, ttl }],
-      failure: [{ op: "increment", key, by, ttl: `new:${ttl}ms` }],
-    });
-    [sum] = results;
-  } else {
-    sum = await client.increment(key, { by, ttl: allowed < by ? ttl : `new:${ttl}ms` });
+  const add = () => client.increment(key, { by, ttl: `new:${ttl}ms`, withExpiry: true });
+  let added = await add();
+  if (added.expiresInMs === 0) {
+    // The window had ended. The read deletes it, and the requests count in the next one.
+    await read(client, key);
+    added = await add();
   }
+  const { value: sum, expiresInMs } = added;
   const first = Number(sum) - by + 1;
-  // The window can have ended since it was read.
-  const leftMs = before.ttl === 0 || (first === 1 && before.current > 0) ? ttl : before.ttl;
   const pauseAt = (current: number): number =>
     continueExceeding ? ttl : ttlOf(ttl * 2 ** (current - allowed - 1));
-  if (sum > allowed && pauseAt(Number(sum)) > ttl) {
-    // If a later request has been counted, that request sets its own, longer pause.
-    await client.txn({
-      compare: [{ key, number: sum }],
-      success: [{ op: "increment", key, by: 0, ttl: pauseAt(Number(sum)) }],
-    });
+  if (sum > allowed) {
+    const pause = (is: "=" | ">=", number: bigint) =>
+      client.txn({
+        compare: [{ key, is, number }],
+        success: [{ op: "increment", key, by: 0, ttl: pauseAt(Number(number)) }],
+      });
+    const [latest = sum] = (await pause(">=", sum)).results;
+    if (pauseAt(Number(latest)) > pauseAt(Number(sum))) {
+      // This may have replaced the longer pause of a later request. Still later ones set their own.
+      await pause("=", latest);
+    }
   }
   return Array.from({ length: by }, (_, at) => {
     const current = first + at;
-    return { current, ttl: current > allowed ? pauseAt(current) : leftMs };
+    return { current, ttl: current > allowed ? pauseAt(current) : (expiresInMs ?? ttl) };
   });
 }
 

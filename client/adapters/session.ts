@@ -20,7 +20,7 @@ import { Flights, type PendingCall } from "./flights.ts";
 import { givingUpAtOverload } from "./overload.ts";
 
 type Client = Pick<FlotillaClient, "get" | "put" | "cas" | "delete"> &
-  Partial<Pick<FlotillaClient, "list">>;
+  Partial<Pick<FlotillaClient, "list" | "touch">>;
 
 /** Options of a session store. The default prefix is `sessions/`. */
 export interface SessionStoreOptions extends AdapterOptions {
@@ -116,6 +116,9 @@ const graceMsMax = 60_000;
 /** The TTL to which a key is extended if a request still runs halfway through the grace period. */
 const extendedTtlMs = 86_400_000;
 const concurrentDeletesMax = 256;
+/** Number and maximum length of the sessions that a store remembers from a load to its save. */
+const loadsMax = 1000;
+const loadLengthMax = 16_384;
 /** The property that stores the session id if the key has only a hash of it. */
 const idMember = "__flotillaId";
 
@@ -140,6 +143,12 @@ interface Call {
   readonly yields?: "always" | "to changes" | "never";
 }
 
+/** A session's JSON, and the revision of its key. */
+interface Stored {
+  readonly text: string;
+  readonly revision: string;
+}
+
 /**
  * Stores each session as JSON under one key. Concurrent calls for a session are batched, and
  * applied by read-modify-write with compare-and-swap, so a late save cannot undo a logout.
@@ -150,6 +159,8 @@ class Sessions {
   readonly #prefix: string;
   readonly #ttlMs: number;
   readonly #flights: Flights<Call, string | null>;
+  /** By key. A save begins with what its request has loaded, and so needs no read of its own. */
+  readonly #loads = new Map<string, Stored>();
 
   constructor(client: Client, options: SessionStoreOptions) {
     checkArguments(client, ["get", "put", "cas", "delete"], options, ["prefix", "ttl"]);
@@ -318,10 +329,18 @@ class Sessions {
     const isBlind = calls.some(({ call }) => call.isBlind);
     const ttlMsMin = calls.find(({ call }) => call.ttlMsMin)?.call.ttlMsMin ?? 0;
     let firstData: string | undefined;
+    const loaded = this.#loads.get(key);
+    this.#loads.delete(key);
     for (let conflicts = 0; conflicts < saveAttemptsMax; conflicts++) {
-      const entry = calls[0]?.call.isBlind ? null : await this.#client.get(key);
-      const { text, answer } = applyAll(calls, storedOf(entry));
+      // Only a conditional write proves that the loaded session is still the stored one.
+      const guess = conflicts === 0 && !isBlind ? loaded : undefined;
+      const stored = calls[0]?.call.isBlind ? null : (guess ?? (await this.#read(key)));
+      const { text, answer } = applyAll(calls, stored?.text ?? null);
+      if (text === undefined && guess !== undefined) {
+        continue;
+      }
       if (text === undefined) {
+        this.#remember(key, stored);
         return answer();
       }
       if (text === null) {
@@ -329,22 +348,49 @@ class Sessions {
       }
       const ttl = Math.max(this.#keyTtlOf(parse(text)), ttlMsMin);
       const options = { ttl, contentType: "application/json" };
-      if (isBlind || entry === null) {
+      if (isBlind || stored === null) {
         return this.#client.put(key, text, options).then(answer);
       }
       // Compare without the cookie, to see whether competing writes change the session's data.
-      const data = conflicts === 0 ? undefined : withCookie(entry.text(), undefined);
+      const data = conflicts === 0 ? undefined : withCookie(stored.text, undefined);
       firstData ??= data;
       const droppable = ["always", ...(data === firstData ? [] : ["to changes"])];
       const yields =
         conflicts >= conflictsBeforeYielding &&
         calls.every(({ call }) => droppable.includes(call.yields ?? ""));
-      if (yields || (await this.#client.cas(key, entry.revision, text, options)).swapped) {
+      if (yields || (await this.#replace(key, stored, text, options))) {
         return answer();
       }
     }
     const message = "the session was not saved, because other requests keep saving it";
     throw new NotDoneError({ code: "conflict", message });
+  }
+
+  async #read(key: string): Promise<Stored | null> {
+    const entry = await this.#client.get(key);
+    const text = storedOf(entry);
+    return entry === null || text === null ? null : { text, revision: entry.revision };
+  }
+
+  #remember(key: string, stored: Stored | null): void {
+    const isSmall = stored !== null && stored.text.length <= loadLengthMax;
+    if (isSmall && this.#loads.set(key, stored).size > loadsMax) {
+      const [oldest = ""] = this.#loads.keys();
+      this.#loads.delete(oldest);
+    }
+  }
+
+  /** Stores JSON unless the key has changed. A touch keeps the revision, so it hinders no save. */
+  async #replace(
+    key: string,
+    { text: before, revision }: Stored,
+    text: string,
+    options: { readonly ttl: number },
+  ): Promise<boolean> {
+    if (text === before && this.#client.touch !== undefined) {
+      return this.#client.touch(key, options.ttl, { ifRevision: revision });
+    }
+    return (await this.#client.cas(key, revision, text, options)).swapped;
   }
 
   /**

@@ -117,13 +117,12 @@ const objects: Record<string, [(client: Flotilla, p: string) => unknown, object,
   ],
   "a store for sessions": [
     async (client, p) => {
-      const store = fastifySessionStore(client, { prefix: `${p}/` });
-      await promisify(store.set)("old", session);
-      return store;
+      await client.put(`${p}/old`, session, { ttl: "1m" });
+      return fastifySessionStore(client, { prefix: `${p}/` });
     },
     {
       set: (it) => promisify(it.set)("a", session),
-      compareAndSet: (it) => promisify(it.compareAndSet)("old", "old", session),
+      compareAndSet: (it) => promisify(it.compareAndSet)("old", "old", { ...session, visits: 1 }),
       touch: (it) => promisify(it.touch)("old", session),
       destroy: (it) => promisify(it.destroy)("old"),
       clear: (it) => promisify(it.clear)(),

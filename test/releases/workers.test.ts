@@ -4,6 +4,8 @@ import { text } from "node:stream/consumers";
 import { test, type TestContext } from "node:test";
 import { pathToFileURL } from "node:url";
 import { Flotilla } from "../../client/index.ts";
+import { runWindowCases } from "../client/adapters/rate-limit-cases.ts";
+import { runRaceCases } from "../client/adapters/session-cases.ts";
 import {
   previousRelease,
   releaseWithoutJobStarts,
@@ -97,6 +99,14 @@ test("Workers and nodes of this version and of the previous release", async (con
     await new Checkout(release).run(await temporaryDirectory(own), (url) =>
       workOff(own, root, url),
     );
+  });
+
+  await context.test("an earlier node serves the new adapters", async (own) => {
+    await new Checkout(release).run(await temporaryDirectory(own), async (url) => {
+      await using client = new Flotilla({ endpoints: [url], timeout: limits.stepMs });
+      await runWindowCases(own, client);
+      await runRaceCases(own, client);
+    });
   });
 });
 

@@ -8,7 +8,7 @@ import { Flotilla } from "../../../client/index.ts";
 import { startCluster } from "../../support/cluster.ts";
 import { limits } from "../../support/limits.ts";
 import { runCacheCases, runKeyvCases, runKeyvSuite } from "./keyv-cases.ts";
-import { runCountCases, runWindowCases } from "./rate-limit-cases.ts";
+import { runCountCases, runOvertakenRefusal, runWindowCases } from "./rate-limit-cases.ts";
 import { runExpress, runRaceCases, runSessionCases } from "./session-cases.ts";
 
 test("The adapters, with their libraries and a real node", async (context) => {
@@ -25,6 +25,9 @@ test("The adapters, with their libraries and a real node", async (context) => {
     runExpress(each, client),
   );
   await context.test("windows of rate limits", (each) => runWindowCases(each, client));
+  await context.test("an overtaken refusal keeps the longer pause", () =>
+    runOvertakenRefusal(client),
+  );
   await context.test("counts of rate limits", (each) => runCountCases(each, client));
 });
 

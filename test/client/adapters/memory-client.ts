@@ -74,7 +74,17 @@ class MemoryClient {
   }
 
   increment(key: string, options: Options) {
-    return this.#request(() => this.#increment(key, options));
+    return this.#request(() => ({
+      value: this.#increment(key, options),
+      expiresInMs: this.#entry(key)?.expiresInMs,
+    }));
+  }
+
+  touch(key: string, ttl: number, { ifRevision }: { ifRevision: string }) {
+    return this.#request(() => {
+      const row = this.#entry(key)?.revision === ifRevision && this.#rows.get(key);
+      return Boolean(row && this.#rows.set(key, { ...row, endMs: Date.now() + ttl + this.#lagMs }));
+    });
   }
 
   txn({ compare, ...steps }: { compare: Condition[]; success: Step[]; failure?: Step[] }) {

@@ -94,6 +94,27 @@ export async function runWindowCases(context: TestContext, client: Flotilla): Pr
   });
 }
 
+/** Checks a refusal that two requests of other processes overtake before it sets its pause. */
+export async function runOvertakenRefusal(client: Flotilla): Promise<void> {
+  const key = "rate-limits/group g|k";
+  for (const [option, hours] of Object.entries({ continueExceeding: 1, exponentialBackoff: 4 })) {
+    const view = client.within(fresh());
+    const Store = rateLimitStore({
+      get: view.get.bind(view),
+      increment: view.increment.bind(view),
+      txn: async (...all) => {
+        if ((await view.get(key))?.text() === "1") {
+          await view.increment(key, { by: 2, ttl: 9 * hourMs });
+        }
+        return view.txn(...all);
+      },
+    });
+    const store = new Store({ groupId: "g", [option]: true });
+    await promisify((done: (error: Error | null) => void) => store.incr("k", done, hourMs, 0))();
+    assert.equal(Math.round(Number((await view.get(key))?.expiresInMs) / hourMs), hours, option);
+  }
+}
+
 /** Checks which requests share a count. */
 export async function runCountCases(context: TestContext, client: Flotilla): Promise<void> {
   await context.test("routes have their own counts, unless they form a group", async () => {

@@ -115,6 +115,41 @@ export async function runRaceCases(context: TestContext, client: Flotilla): Prom
     assert.equal(await client.get("sessions/c"), null);
   });
 
+  await context.test("a touch after a load respects what another process has done", async () => {
+    const other = open(client);
+    const renew = async (meanwhile: () => Promise<unknown>) => {
+      await store.set("o", sessionOf("Ada", null));
+      await store.nameOf("o");
+      await meanwhile();
+      await store.touch("o", sessionOf("Ada", null));
+      const entry = await client.get("sessions/o");
+      return (
+        entry && [
+          entry.json<{ name: string }>().name,
+          Math.round(Number(entry.expiresInMs) / hourMs),
+        ]
+      );
+    };
+    assert.deepEqual(await renew(() => client.touch("sessions/o", "1h")), ["Ada", 5]);
+    assert.deepEqual(await renew(() => other.set("o", sessionOf("Ben", 90))), ["Ben", 90]);
+    assert.equal(await renew(() => other.destroy("o")), null);
+  });
+
+  await context.test("an earlier load decides neither a later one nor a save", async () => {
+    const other = open(client);
+    await store.set("e", sessionOf("Ada", 1));
+    await store.nameOf("e");
+    await other.set("e", sessionOf("Ben", 1));
+    assert.equal(await store.nameOf("e"), "Ben");
+    await other.set("e", sessionOf("Cy", 1, "g2"));
+    await store.compareAndSet("e", "g2", sessionOf("Dee", 1, "g2"));
+    assert.equal(await store.nameOf("e"), "Dee");
+    await other.destroy("e");
+    await assert.rejects(store.compareAndSet("e", "g2", sessionOf("", 1, "g2")), {
+      code: "ENOENT",
+    });
+  });
+
   await context.test("after a race, only a changed or regenerated session is saved", async () => {
     const save = async (isModified: boolean, generation: string) => {
       const mine = { ...sessionOf("mine", 1, generation), isModified: () => isModified };

@@ -174,8 +174,9 @@ test("express-session saves a request that ends long after the expiry", async (c
     const held = Promise.withResolvers<void>();
     await user.request(change);
     tick(99);
-    const cas = client.cas.bind(client);
-    client.cas = (...all) => cas(...all).finally(held.resolve);
+    const touch = client.touch.bind(client);
+    client.touch = ((...all: Parameters<typeof touch>) =>
+      touch(...all).finally(held.resolve)) as typeof touch;
     await user.slow(change, async () => {
       await Promise.race([held.promise, setTimeout(5000, null, { signal: context.signal })]);
       await (meanwhile === logout && user.request(logout));
