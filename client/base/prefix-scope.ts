@@ -5,7 +5,9 @@ import { decodeUtf8, Entry, keyBytes, prefixedKey, type Key } from "./values.ts"
 /** A hidden member of a view's entry: the entry with the whole key. All copies can read it. */
 const wholeMember = Symbol.for("flotilla.wholeEntry");
 
-const operationMembers = "op value by ttl delay contentType ifRevision previous record".split(" ");
+const operationMembers = "op value by ttl delay at contentType ifRevision previous record".split(
+  " ",
+);
 
 /** Returns an entry with its whole key, whether it comes from a client or from a view. */
 export function wholeEntry(entry: Entry): Entry {

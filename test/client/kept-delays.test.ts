@@ -69,6 +69,12 @@ test("a delay", async (context) => {
       { code: "expires_first" },
     );
   });
+  await context.test("a view passes on the start of a job in a batch", async () => {
+    await using client = new Flotilla({ endpoints: url });
+    await client.within("view/").batch([{ op: "put", key: "1", value, at }]);
+    const [job] = await Array.fromAsync(client.jobs("view/"));
+    assert.deepEqual(job?.at, at);
+  });
   for (const [name, way] of Object.entries({ ...ofClient, ...ofOthers, ...ending })) {
     await context.test(`${name in ending ? "ends with" : "survives"} ${name}`, async () => {
       await using client = new Flotilla({ endpoints: url });
