@@ -18,4 +18,6 @@ export interface Shared {
   readonly note: (what: string) => void;
   /** Ends the run with an error. */
   readonly fail: (error: unknown) => void;
+  /** Whether the revision has jumped, so that the chronicle has ended. */
+  hasJumped?: boolean;
 }

@@ -222,6 +222,11 @@ export class Watcher {
     }
     if (this.#requests === null) {
       for (const [revision, own] of Map.groupBy(changes, ({ modRevision }) => modRevision)) {
+        // Revisions jump to the time of day after all nodes of the namespace were down.
+        this.#shared.hasJumped ||= revision - chronicle.revision > 2 ** 32;
+        if (this.#shared.hasJumped) {
+          return;
+        }
         check(revision === chronicle.revision + 1, "watches", () => `${revision} is out of order`);
         chronicle.append(own);
       }

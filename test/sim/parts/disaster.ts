@@ -177,10 +177,17 @@ export class Disaster implements Part {
   /** Checks that no surviving replica has applied an entry that the recovery loses. */
   #checkSurvivor(shard: ShardId): void {
     const last = this.#stage.logs.lastOf(shard);
+    // A plan cannot ask a node that has joined after the last map of its own node.
+    const known = this.#stage.nodes
+      .filter(
+        ({ multiRaft }) => multiRaft.replica(metaShard)?.raft.term === this.#stage.recoveryTerm,
+      )
+      .flatMap(({ meta }) => meta.map?.nodes.map(({ id }) => id) ?? []);
     for (const { id, process } of this.#kept) {
       const replica = process?.node.multiRaft.replica(shard);
       if (
         replica &&
+        (known.length === 0 || known.includes(id)) &&
         replica.canServe &&
         !replica.raft.isInstalling &&
         this.#stage.logs.isOutdated(replica)

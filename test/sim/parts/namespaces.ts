@@ -60,6 +60,11 @@ export class NamespaceWork implements Part {
     this.#loops = new Loops(stage, shared.random);
   }
 
+  /** Whether the history has ended. The model knows no jumps of the revision. */
+  get #isOver(): boolean {
+    return this.#generation.isOver || this.#shared.hasJumped === true;
+  }
+
   /** Half of the namespaces are created under faults. */
   async prepare(): Promise<unknown> {
     return this.#shared.random.chance(0.5) && this.#open();
@@ -93,11 +98,11 @@ export class NamespaceWork implements Part {
       );
       this.#isOpen = type === "done";
     }
-    return this.#isOpen && !this.#generation.isOver;
+    return this.#isOpen && !this.#isOver;
   }
 
   stop(): Promise<void> {
-    if (this.#generation.isOver) {
+    if (this.#isOver) {
       this.close();
     }
     return this.#loops.stop();
@@ -109,7 +114,7 @@ export class NamespaceWork implements Part {
 
   async check(): Promise<void> {
     const { chronicle, random, time } = this.#shared;
-    if (this.#isOpen && !this.#generation.isOver) {
+    if (this.#isOpen && !this.#isOver) {
       await this.#outwaitLeases();
       if (random.chance(0.25)) {
         // A watch begins at the compacted revision, when the versions before it have been removed.
@@ -124,7 +129,7 @@ export class NamespaceWork implements Part {
     check(answers.length === 0, "linearizable", () => answers.join());
     for (const { watch, received } of this.#watchers.flatMap(({ records }) => records)) {
       const end = received.findIndex(({ message }) => message.revision > chronicle.revision);
-      const known = this.#generation.isOver && end >= 0 ? received.slice(0, end) : received;
+      const known = this.#isOver && end >= 0 ? received.slice(0, end) : received;
       const violations = checkEtcdWatch(chronicle, { watch, received: known });
       check(violations.length === 0, "watches", () => violations.join());
     }
@@ -141,11 +146,7 @@ export class NamespaceWork implements Part {
       namespacesIn(records).get(name),
       chronicle.keysAt(chronicle.revision),
     ].map(lasting);
-    check(
-      this.#generation.isOver || found === wanted,
-      "backups",
-      () => `${name} has ${found}, not ${wanted}`,
-    );
+    check(this.#isOver || found === wanted, "backups", () => `${name} has ${found}, not ${wanted}`);
   }
 
   /** Nobody renews a lease any more, so all must end. The history shows whether one ends early. */
