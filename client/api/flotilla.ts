@@ -37,6 +37,7 @@ import { download, type Download, type DownloadOptions } from "../calls/large/do
 import { getEntry } from "../calls/large/load.ts";
 import type { StreamedValue } from "../calls/large/source.ts";
 import {
+  checkDeletionOptions,
   checkName,
   checkOperations,
   checkOptions,
@@ -243,11 +244,11 @@ export class FlotillaClient implements AsyncDisposable {
   }
 
   /**
-   * Deletes all keys that begin with a text, and returns their number. Keys that are created at the
-   * same time may remain.
+   * Deletes all keys that begin with a text, or those from `start` to before `end`, and returns
+   * their number. Keys that are created at the same time may remain.
    */
   async deletePrefix(prefix: string, given: DeletePrefixOptions = {}): Promise<number> {
-    const options = checkOptions("deletePrefix", given, prefix);
+    const options = checkDeletionOptions(given, prefix);
     checkName("the prefix", prefix);
     if (prefix === "") {
       throw badRequest("the prefix must not be empty, because that would delete all keys");

@@ -19,6 +19,7 @@ import type { WatchEvent } from "../calls/keys/watch.ts";
 import type { Download, DownloadOptions } from "../calls/large/download.ts";
 import type { StreamedValue } from "../calls/large/source.ts";
 import {
+  checkDeletionOptions,
   checkName,
   checkOperations,
   checkOptions,
@@ -149,8 +150,8 @@ export class PrefixView {
   }
 
   async deletePrefix(prefix: string, given: calls.DeletePrefixOptions = {}): Promise<number> {
-    const options = this.#scope.options(checkOptions("deletePrefix", given, prefix));
-    return this.#client.deletePrefix(this.#prefixed(prefix), options);
+    const options = this.#scope.options(checkDeletionOptions(given, prefix));
+    return this.#client.deletePrefix(this.#prefixed(prefix), this.#withBounds(options));
   }
 
   increment(
@@ -350,10 +351,16 @@ export class PrefixView {
   }
 
   #rangeOptions<Given extends calls.RangeOptions>(options: Given): Given {
-    const [start, end] = [options.start, options.end].map((key) =>
-      key === undefined ? key : this.#prefixed(key),
-    );
-    return { ...options, prefix: this.#prefixed(options.prefix ?? ""), start, end };
+    return { ...this.#withBounds(options), prefix: this.#prefixed(options.prefix ?? "") };
+  }
+
+  #withBounds<Given extends Pick<calls.RangeOptions, "start" | "end">>(options: Given): Given {
+    const { start, end } = options;
+    return {
+      ...options,
+      ...(start !== undefined && { start: this.#prefixed(start) }),
+      ...(end !== undefined && { end: this.#prefixed(end) }),
+    };
   }
 
   async *#entries(given: calls.ListOptions, signal: AbortSignal): AsyncGenerator<Entry> {

@@ -58,6 +58,10 @@ const ttlOption = { "--ttl <duration>": "delete the key after this time, such as
 const emptyOption = { "--refuse-empty": "also refuse an empty file, not only an empty pipe" };
 const countOption = { "--count <n>": "stop after this number of lines" };
 const largeOption = { "--omit-large": "in JSON, show only size and digest of a large value" };
+const boundOptions = {
+  "--start <key>": "leave out the keys below this one",
+  "--end <key>": "leave out this key and those above it",
+};
 const graceOption = {
   "--grace <duration>": "time that the command has to end after a signal, before SIGKILL (10s)",
 };
@@ -100,8 +104,7 @@ const keyCommands: readonly (CommandDescription | LocalCommandDescription)[] = [
       "--limit <n>": "list at most this number of keys",
       "--reverse": "begin with the last key",
       "--count": "print only the number of keys",
-      "--start <key>": "leave out the keys below this one",
-      "--end <key>": "leave out this key and those above it",
+      ...boundOptions,
       "--stale": "accept an older list, which the nearest node can return at once",
       "--max-staleness <time>": "like --stale, but accept no list that is older than this",
       "--snapshot": "show all keys as of one moment, so never half a transaction",
@@ -204,6 +207,7 @@ const keyCommands: readonly (CommandDescription | LocalCommandDescription)[] = [
     summary: "delete keys; in a script, --prefix deletes without asking",
     options: {
       "--prefix <text>": "delete all keys that begin with this text",
+      ...boundOptions,
       "--key64": "the keys are given in base64url, for those that are not UTF-8",
       "--yes": "do not ask; without a terminal, the command never asks",
       "--dry-run": "only list the keys that would be deleted",
@@ -211,6 +215,7 @@ const keyCommands: readonly (CommandDescription | LocalCommandDescription)[] = [
     examples: [
       "flotilla del greeting now",
       "flotilla del --prefix session/ --dry-run",
+      "flotilla del --prefix log/ --end log/2026-01-01 --yes",
       "flotilla del --prefix session/ --yes",
     ],
     load: async () => (await import("./keys/keys.ts")).del,

@@ -4,7 +4,7 @@ import { buffer } from "node:stream/consumers";
 import { test, type TestContext } from "node:test";
 import { Flotilla, OutcomeUnknownError } from "../../client/index.ts";
 import { startServer } from "../server/support.ts";
-import { contextsIn, launchFlotilla } from "../support/command.ts";
+import { contextsIn, flotillaWith, launchFlotilla } from "../support/command.ts";
 import { startProxy } from "../support/proxy.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import { answers, breaksOff, refuses, startScriptedNode } from "./scripted-node.ts";
@@ -65,6 +65,34 @@ test("deletePrefix fits its batches to the node, and takes a fence", async (cont
   await using lock = await client.lock("{t}lock");
   assert.equal(await client.deletePrefix("p/", { fence: lock }), 50);
   assert.equal(await left(), 0);
+});
+
+test("the client, a view and the command delete only between their bounds", async (context) => {
+  const { direct, url, fill } = await start(context, 0, (_, pass) => pass());
+  const flotilla = flotillaWith(await temporaryDirectory(context), { FLOTILLA_ENDPOINTS: url });
+  const view = direct.within("p/");
+  const digits = async () => (await Array.fromAsync(view.list(), ({ key }) => key.at(-1))).join("");
+  const words = ["del", "--prefix", "p/", "--start", "p/{t}2", "--end", "p/{t}5"];
+  for (const remove of [
+    () => direct.deletePrefix("p/", { start: "p/{t}2", end: "p/{t}5" }),
+    () => view.deletePrefix("", { start: "{t}2", end: "{t}5" }),
+    () => view.deletePrefix("{t}", { start: "{t}2", end: "{t}5", idempotencyKey: "once" }),
+    async () => JSON.parse((await flotilla(...words, "-o", "json")).stdout).deleted,
+  ]) {
+    await fill(8);
+    assert.deepEqual([await remove(), await digits()], [3, "01567"]);
+  }
+
+  await fill(8);
+  assert.equal((await flotilla(...words, "--dry-run")).stdout, "p/{t}2\np/{t}3\np/{t}4\n");
+  for (const bounds of [{ start: "" }, { end: undefined }, { end: null }, { end: 5 }]) {
+    await assert.rejects(direct.deletePrefix("p/", bounds as never), TypeError);
+    await assert.rejects(view.deletePrefix("", bounds as never), TypeError);
+  }
+  await assert.rejects(direct.deletePrefix("p/", { start: "5" }), /does not begin with the prefix/);
+  assert.equal((await flotilla("del", "--prefix", "p/", "--start=")).code, 2);
+  assert.equal((await flotilla("del", "p/{t}1", "--end", "p/{t}1")).code, 2);
+  assert.equal(await digits(), "01234567");
 });
 
 test("an interruption of del --prefix begins no batch, and counts all others", async (context) => {

@@ -43,6 +43,29 @@ describe("DELETE /v1/kv?prefix=", () => {
     return response.json<{ count: number }>().count;
   };
 
+  test("deletes only the keys between its bounds, on every page", async () => {
+    for (const headers of [{}, { "idempotency-key": "range" }]) {
+      await fill("r/", 30);
+      const query = "prefix=r/&start=r/1005&end=r/1020&limit=10";
+      const first = (await remove(query, headers)).json<Page>();
+      const second = await remove(`${query}&cursor=${first.next_cursor}`, headers);
+      assert.deepEqual([first.deleted_keys, second.json()], [10, { deleted_keys: 5, more: false }]);
+      assert.deepEqual([await countOf("r/100"), await countOf("r/102")], [5, 10]);
+      const below = await remove(`prefix=r/&start=r/1025&cursor=${first.next_cursor}`);
+      assert.equal(below.json().code, "bad_cursor");
+    }
+    const other = await remove("prefix=r/&start=r/1001&end=r/1020&limit=10", {
+      "idempotency-key": "range",
+    });
+    assert.equal(other.json().code, "idempotency_mismatch");
+    for (const bound of ["start=", "end=", "start=1005", "end=s", "end=r/1&end=r/2"]) {
+      assert.equal((await remove(`prefix=r/&${bound}`)).statusCode, 400, bound);
+    }
+    assert.equal(await countOf("r/"), 15);
+    await remove("prefix=r/&start=r/1025");
+    assert.equal((await remove("prefix=r/&end=r/%FF")).json<Page>().deleted_keys, 10);
+  });
+
   test("deletes page by page, counts, and leaves other keys alone", async () => {
     const keys = Array.from({ length: 130 }, (_, at) => `p/${String(at).padStart(3, "0")}`);
     await Promise.all([...keys, "p", "p0", "q/1"].map(put));

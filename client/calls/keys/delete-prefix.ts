@@ -42,13 +42,14 @@ async function deleteOnce(
   prefix: string,
   options: DeletePrefixOptions,
 ): Promise<number> {
+  const { start, end } = options;
   const headers = wire.fenceHeaders(options.fence);
   const signals = signalsOf(caller, options);
   let count = 0;
   let cursor: string | undefined;
   try {
     do {
-      const path = wire.pathWith(wire.paths.range, { prefix, cursor });
+      const path = wire.pathWith(wire.paths.range, { prefix, start, end, cursor });
       const send = () => caller.call({ method: "DELETE", path, kind: "write", headers }, options);
       const answer =
         cursor === undefined ? await send() : await retryOnceIfRateLimited(signals, send);
@@ -94,9 +95,10 @@ class ListedDeletion {
   }
 
   async run(): Promise<number> {
-    const { timeout = this.#caller.timeoutMs } = this.#options;
+    const { start, end, timeout = this.#caller.timeoutMs } = this.#options;
     const listing = limit(Infinity, this.#signals);
-    const range = { prefix: this.#prefix, keysOnly: true, timeout, signal: listing.signal };
+    const { signal } = listing;
+    const range = { prefix: this.#prefix, start, end, keysOnly: true, timeout, signal };
     const listed: Entry[] = [];
     try {
       for await (const entries of listEntries(this.#caller, range)) {

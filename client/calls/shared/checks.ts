@@ -102,8 +102,8 @@ const optionsByMethod = {
   updateJson: { ...read, fence: "any", ttl: "any" },
   enqueue,
   delete: { ...write, ifRevision: "any", previous: "boolean" },
-  deletePrefix: { ...write, onDeleted: "function" },
   increment: { ...write, by: "integer", ttl: "any", withExpiry: "boolean" },
+  deletePrefix: { ...write, start: "string", end: "string", onDeleted: "function" },
   append: { ...write, ttl: "any" },
   touch: { ...write, ifRevision: "any", record: "boolean" },
   list: { ...range, keysOnly: "boolean", reverse: "boolean", limit: "count" },
@@ -284,6 +284,22 @@ export function checkWatchOptions<Given extends Pick<options.WatchOptions, "pref
   const lists = [checked.prefix, checked.key].filter((each) => each !== undefined);
   if (lists.length > 0 && lists.every((each) => Array.isArray(each) && each.length === 0)) {
     throw new TypeError(`the list in "key" or "prefix" is empty; omit it to ${method} all keys`);
+  }
+  return checked;
+}
+
+/** Checks the options of `deletePrefix`, like `checkOptions`. */
+export function checkDeletionOptions(
+  given: options.DeletePrefixOptions,
+  prefix: string,
+): options.DeletePrefixOptions {
+  const checked = checkOptions("deletePrefix", given, prefix);
+  // A bound that has no value by mistake must not delete all keys.
+  const unset = (["start", "end"] as const).find((name) => name in given && !checked[name]);
+  if (unset !== undefined) {
+    throw new TypeError(
+      `the options of deletePrefix: "${unset}" has no value; give a key, or omit it`,
+    );
   }
   return checked;
 }

@@ -124,9 +124,13 @@ export interface ListOptions extends RangeOptions {
   readonly limit?: number | undefined;
 }
 
-/** Options of the deletion of all keys with a prefix. */
+/** Options of the deletion of keys with a prefix. */
 export interface DeletePrefixOptions
   extends CallOptions, Pick<KeyOptions, "fence" | "idempotencyKey"> {
+  /** Spares the keys below this one. It is a whole key, with the prefix. */
+  readonly start?: string;
+  /** Spares this key and those above it. It is a whole key, with the prefix. */
+  readonly end?: string;
   /** Receives the number of keys that are deleted so far, also if the call fails later. */
   readonly onDeleted?: (count: number) => void;
 }

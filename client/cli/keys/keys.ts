@@ -5,6 +5,7 @@ import { OutcomeUnknownError } from "../../base/errors.ts";
 import type { Entry, Key } from "../../base/values.ts";
 import { deletePrefix, throwWorst } from "../../calls/keys/delete-prefix.ts";
 import { listEntries } from "../../calls/keys/list.ts";
+import type { DeletePrefixOptions } from "../../calls/shared/options.ts";
 import type { Caller } from "../../connection/caller.ts";
 import { Exit, exitCodes } from "../base/failure.ts";
 import { durationOf, keyArgument, UsageError, type Input } from "../base/input.ts";
@@ -81,18 +82,23 @@ export async function del(input: Input, { client, caller }: Connection): Promise
       "--prefix must not be empty, because that would delete all keys",
     );
   }
-  if (prefix !== undefined) {
+  if (prefix === undefined) {
+    input.refuse(["start", "end"], "needs --prefix");
+  } else {
     input.refuse(["key64"], "is for keys, not for --prefix");
   }
+  const bounds = boundsOfDeletion(input);
   const keys = [...new Set(input.rest)].map((each) => keyArgument(input, each));
   if (input.has("dryRun")) {
     return listDeletions(
       input,
-      prefix === undefined ? existing(client, keys) : client.list({ prefix, keysOnly: true }),
+      prefix === undefined
+        ? existing(client, keys)
+        : client.list({ prefix, ...bounds, keysOnly: true }),
     );
   }
   if (prefix !== undefined && !input.has("yes") && process.stdin.isTTY) {
-    await confirmOrExit(`Delete all keys that begin with ${prefix}?`, "nothing was deleted", true);
+    await confirmDeletion(prefix, bounds);
   }
   const undo = prefix === undefined ? null : await undoAdvice(input, caller, prefix);
   let count = 0;
@@ -111,7 +117,7 @@ export async function del(input: Input, { client, caller }: Connection): Promise
     if (prefix === undefined) {
       await deleteKeys(client, keys, onDeleted, stop.signal);
     } else {
-      await deletePrefix(caller, prefix, { onDeleted }, stop.signal);
+      await deletePrefix(caller, prefix, { ...bounds, onDeleted }, stop.signal);
     }
     const isSilent = prefix === undefined && !process.stderr.isTTY;
     report(input, { deleted: count }, isSilent ? null : `${counted(count, "key")} deleted`);
@@ -126,6 +132,23 @@ export async function del(input: Input, { client, caller }: Connection): Promise
       note(undo);
     }
   }
+}
+
+type Bounds = Pick<DeletePrefixOptions, "start" | "end">;
+
+function boundsOfDeletion(input: Input): Bounds {
+  const start = input.text("start");
+  const end = input.text("end");
+  if (start === "" || end === "") {
+    throw new UsageError("--start and --end must not be empty");
+  }
+  return { ...(start && { start }), ...(end && { end }) };
+}
+
+function confirmDeletion(prefix: string, { start, end }: Bounds): Promise<void> {
+  const part = `${start ? `, from ${start} on` : ""}${end ? `, before ${end}` : ""}`;
+  const question = `Delete all keys that begin with ${prefix}${part}?`;
+  return confirmOrExit(question, "nothing was deleted", true);
 }
 
 async function undoAdvice(input: Input, caller: Caller, prefix: string) {

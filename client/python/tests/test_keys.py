@@ -130,6 +130,17 @@ def test_a_list_and_a_deletion_have_all_pages(client, key):
     assert list(client.list(key)) == []
 
 
+@pytest.mark.parametrize("is_once", [False, True])
+def test_a_deletion_keeps_its_bounds(client, key, is_once):
+    names = [f"{key}{number}" for number in range(7)]
+    client.batch(Put(name, "x") for name in names)
+    once = key if is_once else None
+    with pytest.raises(ValueError, match="empty"):
+        client.delete_prefix(key, start="", idempotency_key=once)
+    client.delete_prefix(key, start=names[1], end=names[6], page_size=2, idempotency_key=once)
+    assert [entry.key for entry in client.list(key)] == [names[0], names[6]]
+
+
 def test_a_batch_has_a_result_or_an_error_for_each_operation(client, key):
     client.put(key, "x")
     refused, missing, number, appended, deleted = client.batch(

@@ -1,5 +1,5 @@
 import type { Fence, IdempotencyKey } from "../../../storage/commands/commands.ts";
-import { endOfPrefix, keyAfter, latin1Of } from "../../../storage/disk/key-ranges.ts";
+import { keyAfter, latin1Of } from "../../../storage/disk/key-ranges.ts";
 import { stateLimits } from "../../../storage/state/state-limits.ts";
 import { ServiceError, errorForClient } from "../../base/api/errors.ts";
 import { afterWrite } from "../../base/api/writes.ts";
@@ -9,13 +9,16 @@ import { isUnknown } from "./deletion-log.ts";
 import type { Gatekeeper } from "./gatekeeper.ts";
 import { KeyDeletions } from "./key-deletions.ts";
 import type { SizeLimits } from "./limits.ts";
+import { type KeyBounds, rangeOf } from "./listing.ts";
 import { MergedScan } from "./merged-scan.ts";
 import { requireShardOfFence } from "./shard-rules.ts";
 
 /** The keys to delete. */
 export interface DeletePrefixRequest {
   readonly prefix: Uint8Array;
-  /** The `next` of an earlier call, to resume it. Null starts at the first key with the prefix. */
+  /** Limits the deletion to a part of the keys with the prefix. */
+  readonly bounds?: KeyBounds;
+  /** The `next` of an earlier call, to resume it. Null starts at the first key. */
   readonly start: Uint8Array | null;
   readonly limit: number;
   readonly fence: Fence | null;
@@ -50,7 +53,7 @@ const storedBatchBytesMax = stateLimits.answerBytesMax - 9 * 1024;
 export async function deletePrefix(
   gatekeeper: Gatekeeper,
   limits: SizeLimits,
-  { prefix, start, limit, fence, idempotency = null }: DeletePrefixRequest,
+  { prefix, bounds, start, limit, fence, idempotency = null }: DeletePrefixRequest,
   call: Call,
   onDeleted: (count: number, isExact: boolean) => void,
 ): Promise<DeletePrefixResult> {
@@ -62,19 +65,21 @@ export async function deletePrefix(
   if (fence !== null) {
     requireShardOfFence(gatekeeper.map, prefix, fence);
   }
-  const position = start ?? prefix;
+  const range = rangeOf(prefix, bounds?.start ?? null, bounds?.end ?? null);
+  const position = start ?? range.start;
   const scanFrom = (first: Uint8Array): MergedScan =>
     new MergedScan(gatekeeper, call, {
       prefix,
       start: first,
-      end: endOfPrefix(prefix),
+      end: range.end,
       keysOnly: true,
       limit,
       bytesMax: limits.pageBytesMax,
       consistency: { type: "linearizable" },
     });
-  // The client sends the same Idempotency-Key for every page, so append the page's start key.
-  const page = idempotency && { ...idempotency, key: `${idempotency.key}\n${latin1Of(position)}` };
+  // The client sends the same Idempotency-Key for every page, so append the page's cursor.
+  const cursor = latin1Of(start ?? prefix);
+  const page = idempotency && { ...idempotency, key: `${idempotency.key}\n${cursor}` };
   const choices = choicesOf(gatekeeper, prefix, page);
   const deletions = new KeyDeletions(gatekeeper, call, fence, onDeleted);
   return choices === null

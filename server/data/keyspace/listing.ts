@@ -12,6 +12,9 @@ export interface ScanRequest extends ScanRange {
   readonly delimiter: Uint8Array | null;
 }
 
+/** The first key of a range, and the first key after it. Null is no bound. */
+export type KeyBounds = Readonly<Record<"start" | "end", Uint8Array | null>>;
+
 /** One result of a scan: a key, or the common prefix of several keys. */
 export type Listed = ScanItem | { readonly prefix: Uint8Array };
 
@@ -40,7 +43,7 @@ export function rangeOf(
  */
 export function checkedRange(
   prefix: Uint8Array,
-  bounds: Readonly<Record<"start" | "end", Uint8Array | null>>,
+  bounds: KeyBounds,
 ): Pick<ScanRange, "prefix" | "start" | "end"> {
   const edges = { start: new Uint8Array(0), end: endOfPrefix(prefix) };
   for (const name of ["start", "end"] as const) {

@@ -20,6 +20,9 @@ interface Round {
   /** The keys of the batch. Each gets one increment. */
   readonly counters: readonly string[];
   readonly idempotencyKey: string;
+  /** The bounds of the deletion. */
+  readonly start: string | null;
+  readonly end: string | null;
   /** Who has sent the batch. Clients get their token in the middle of a run. */
   user?: string | null;
   /** The revision of each increment that was acknowledged. */
@@ -36,8 +39,9 @@ interface Round {
 }
 
 /**
- * Loads keys with a batch, deletes their prefix, and repeats the batch at any later time. Among the
- * keys are large values, members of TTL groups, claimed jobs, and keys that transactions lock.
+ * Loads keys with a batch, deletes their prefix or a part of it, and repeats the batch at any later
+ * time. Among the keys are large values, members of TTL groups, claimed jobs, and keys that
+ * transactions lock.
  */
 export class Bulk implements Part {
   readonly isRenewed = true;
@@ -79,7 +83,12 @@ export class Bulk implements Part {
       check(twice === undefined, "applied once", () => `a batch has written ${twice} twice`);
       const isRight = round.isExact ? count === deletes.length : count <= deletes.length;
       check(isRight, "deletions count", () => `${prefix}: ${count} for ${deletes.length} events`);
-      const left = [...round.written].find((key) => round.isComplete && !deletes.includes(key));
+      const { start, end } = round;
+      const isMeant = (key: string) => key >= (start ?? "") && (end === null || key < end);
+      const outside = deletes.find((key) => !isMeant(key));
+      check(outside === undefined, "deletions keep their bounds", () => `${outside} is deleted`);
+      const meant = round.isComplete ? [...round.written].filter(isMeant) : [];
+      const left = meant.find((key) => !deletes.includes(key));
       check(left === undefined, "deletions are complete", () => `${left} was not deleted`);
       this.#stage.count("checked", "exact deletions", Number(round.isExact && round.isComplete));
     }
@@ -94,6 +103,8 @@ export class Bulk implements Part {
       prefix,
       counters: Array.from({ length: random.pick([2, 8, 40]) }, (_, at) => `${prefix}n${at}`),
       idempotencyKey: name,
+      start: random.pick([null, null, `${prefix}b`, `${prefix}n1`]),
+      end: random.pick([null, null, `${prefix}member`, `${prefix}n3`]),
       revisions: new Map(),
       written: new Set(),
       puts: [],
@@ -206,10 +217,14 @@ export class Bulk implements Part {
 
   async #delete(round: Round, fence: Fence | null): Promise<void> {
     const limit = this.#random.pick([7, 1000]);
+    const bounds = {
+      start: round.start === null ? null : bytes(round.start),
+      end: round.end === null ? null : bytes(round.end),
+    };
     let start: Uint8Array | null = null;
     await this.#stage.time.pause(this.#random.next() * 10);
     for (let left = 10; left > 0 && !round.isComplete; left--) {
-      const request = { prefix: bytes(round.prefix), start, limit, fence };
+      const request = { prefix: bytes(round.prefix), bounds, start, limit, fence };
       const ending = await this.#send((keyspace, call) => keyspace.deletePrefix(request, call));
       round.isExact &&= ending.type !== "unknown";
       if (ending.type === "done") {

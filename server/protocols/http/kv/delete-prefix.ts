@@ -1,11 +1,12 @@
 import type { FastifyReply, FastifyRequest } from "fastify";
-import { endOfPrefix } from "../../../../storage/disk/key-ranges.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
+import { checkedRange } from "../../../data/keyspace/listing.ts";
 import { fenceOf, idempotencyOf } from "../forms/conditions.ts";
 import { keyParameter, numberParameter, queryForm, textParameter } from "../forms/query.ts";
 import { replayHeader, sendJson } from "../kit/responses.ts";
 import { callOf, commonParameters, refuseBody, type RouteKit } from "../kit/route-kit.ts";
 import { readCursor, writeCursor } from "../forms/cursor.ts";
+import { boundParameters } from "./scan.ts";
 
 /** Returns the query parameters of `DELETE /v1/kv?prefix=`. */
 export function deletePrefixForm(kit: RouteKit) {
@@ -13,6 +14,7 @@ export function deletePrefixForm(kit: RouteKit) {
   return queryForm({
     ...commonParameters(kit.config),
     prefix: keyParameter("Delete the keys that begin with these bytes.", keyBytesMax),
+    ...boundParameters(keyBytesMax),
     limit: numberParameter({
       description: "Maximum number of keys to delete.",
       otherwise: pageItemsMax,
@@ -43,10 +45,15 @@ export async function deletePrefix(
   if (request.headers["if-match"] !== undefined || request.headers["if-none-match"] !== undefined) {
     throw new ServiceError("bad_request", "If-Match and If-None-Match are for one key");
   }
-  const start = form.cursor === null ? null : readCursor(form.cursor, prefix, endOfPrefix(prefix));
+  // An empty start would be no bound, and is usually a variable without a value in a script.
+  if (form.start?.length === 0 || form.end?.length === 0) {
+    throw new ServiceError("bad_request", "start and end of a deletion must not be empty");
+  }
+  const bounds = checkedRange(prefix, form);
+  const start = form.cursor === null ? null : readCursor(form.cursor, bounds.start, bounds.end);
   const idempotency = idempotencyOf(request, new Uint8Array(0));
   const { count, isAtLeast, next, replayed } = await kit.keyspace.deletePrefix(
-    { prefix, start, limit: form.limit, fence: fenceOf(request.headers), idempotency },
+    { prefix, bounds, start, limit: form.limit, fence: fenceOf(request.headers), idempotency },
     callOf(request, form.timeout),
   );
   const body = {

@@ -303,7 +303,7 @@ function deletePrefixDocs(
 ): RouteDocs {
   return {
     id: "deleteKeys",
-    summary: "Delete all keys with a prefix, page by page",
+    summary: "Delete the keys with a prefix, or a range of them, page by page",
     example: { prefix: "gree" },
     description:
       "Deletes the first keys in byte order, each by itself. Repeat the request with `next_cursor` while `more` is true; with an Idempotency-Key, a repetition spares the keys that were written since. With key64: deletes that key, as DELETE /v1/kv/{key} does.",

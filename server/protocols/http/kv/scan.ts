@@ -38,6 +38,14 @@ import { commonHeaders, sendJson, sendJsonBytes } from "../kit/responses.ts";
 import { callOf, consistencyOf, readParameters, type RouteKit } from "../kit/route-kit.ts";
 import { PageBody } from "./page-body.ts";
 
+/** Returns the query parameters `start` and `end`. */
+export function boundParameters(keyBytesMax: number) {
+  return {
+    start: keyParameter("Only keys from this one on. It begins with `prefix`.", keyBytesMax),
+    end: keyParameter("Only keys before this one. It begins with `prefix`.", keyBytesMax),
+  };
+}
+
 /** Returns the query parameters of a scan. */
 export function scanForm(kit: RouteKit) {
   const { keyBytesMax, pageItemsDefault, pageItemsMax, pageBytesMax } = kit.config;
@@ -52,8 +60,7 @@ export function scanForm(kit: RouteKit) {
       otherwise: null,
     } as Parameter<Consistency["type"] | "snapshot" | null>,
     prefix: keyParameter("Only keys that begin with these bytes.", keyBytesMax),
-    start: keyParameter("Only keys from this one on. It begins with `prefix`.", keyBytesMax),
-    end: keyParameter("Only keys before this one. It begins with `prefix`.", keyBytesMax),
+    ...boundParameters(keyBytesMax),
     delimiter: keyParameter(
       "Keys that share what goes up to its next occurrence after the prefix are listed once, in `prefixes`.",
       keyBytesMax,

@@ -1,5 +1,6 @@
 """Deletes all keys with a prefix."""
 
+from collections.abc import Mapping
 from dataclasses import replace
 from functools import partial
 
@@ -19,19 +20,24 @@ def delete_prefix(
     cluster: Cluster,
     prefix: str,
     *,
+    start: str | None = None,
+    end: str | None = None,
     page_size: int | None = None,
     fence: Fence | None = None,
     idempotency_key: str | None = None,
     timeout: Duration | None = None,
 ) -> Plan[None]:
-    """Deletes all keys with a prefix, page by page. `timeout` is for each request.
+    """Deletes all keys with a prefix, or those from `start` to before `end`, page by page.
 
-    A repetition with the same `idempotency_key` spares the keys that were written in between.
+    `timeout` is for each request. A repetition with the same `idempotency_key` spares the keys
+    that were written in between.
     """
     if not prefix:
         message = "the prefix must not be empty, because that would delete all keys"
         raise NotDoneError(message, "bad_request")
-    deletion = _Deletion(cluster, prefix, fence, timeout)
+    if any(bound is not None and not bound for bound in (start, end)):
+        raise ValueError("start and end must not be empty; give a key, or omit them")
+    deletion = _Deletion(cluster, {"prefix": prefix, "start": start, "end": end}, fence, timeout)
     try:
         if once := checked_name(idempotency_key):
             yield from deletion.once(page_size, once)
@@ -50,10 +56,14 @@ def delete_prefix(
 
 class _Deletion:
     def __init__(
-        self, cluster: Cluster, prefix: str, fence: Fence | None, timeout: Duration | None
+        self,
+        cluster: Cluster,
+        keys: Mapping[str, str | None],
+        fence: Fence | None,
+        timeout: Duration | None,
     ):
         self._cluster = cluster
-        self._prefix = prefix
+        self._keys = keys
         self._fence = fence
         self._timeout = timeout
         self._batch_keys = _BATCH_KEYS
@@ -63,7 +73,7 @@ class _Deletion:
     def once(self, page_size: int | None, idempotency_key: str) -> Plan[None]:
         """Lets the nodes choose the keys. They keep their choice under the idempotency key."""
         headers = write_headers(None, self._fence)
-        query: dict[str, str | int | None] = {"prefix": self._prefix, "limit": page_size}
+        query: dict[str, str | int | None] = {**self._keys, "limit": page_size}
         while True:
             request = Request("DELETE", "/v1/kv", query, headers, members=("more",))
             request = request.once(idempotency_key)
@@ -80,7 +90,7 @@ class _Deletion:
         So an attempt that arrives late or twice deletes nothing that was written since. Idempotency
         keys could do the same, but a large deletion would use up the client's share of them.
         """
-        query = {"prefix": self._prefix, "keys_only": "true"}
+        query = {**self._keys, "keys_only": "true"}
         pages = Pages(self._cluster, query, page_size, self._timeout)
         while pages.has_more:
             items = yield from pages.read()
@@ -135,5 +145,5 @@ class _Deletion:
     def _request(self, operations: list[Delete], has_more: bool) -> Request:
         """A header names the prefix, so that the cluster can record the deletion."""
         request = batch_request(operations, self._fence)
-        part = target("", [("prefix", self._prefix), ("more", str(has_more).lower())])
+        part = target("", [("prefix", self._keys["prefix"]), ("more", str(has_more).lower())])
         return replace(request, headers={**request.headers, "flotilla-deletion": part[1:]})
