@@ -13,6 +13,9 @@ export type Value = string | Uint8Array | number | boolean | object | null;
 /** A key. Most keys are text; a Uint8Array can contain any bytes. */
 export type Key = string | Uint8Array;
 
+/** Says what to do in place of giving several keys to a method for one. */
+export const severalKeysAdvice = "for several keys, use Promise.all with a call for each, or batch";
+
 const encoder = new TextEncoder();
 // By default, a decoder drops U+FEFF from the start of a key or a value.
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
@@ -208,7 +211,8 @@ export function bytesOf(value: unknown): Uint8Array | null {
 export function keyBytes(key: Key): Uint8Array {
   const bytes = typeof key === "string" ? utf8Of(key, "key") : bytesOf(key);
   if (bytes === null) {
-    throw new TypeError(`a key must be a string or a Uint8Array, not ${typeof key}`);
+    const advice = typeof key === "object" && key !== null ? `; ${severalKeysAdvice}` : "";
+    throw new TypeError(`a key must be a string or a Uint8Array, not ${typeof key}${advice}`);
   }
   return bytes;
 }

@@ -1,4 +1,5 @@
-import { OutcomeUnknownError } from "../../base/errors.ts";
+import { NotDoneError, OutcomeUnknownError } from "../../base/errors.ts";
+import { decodeUtf8 } from "../../base/values.ts";
 import type { Caller } from "../../connection/caller.ts";
 import { answerWith } from "../../connection/failed-attempt.ts";
 import * as wire from "../../connection/http/wire.ts";
@@ -65,4 +66,18 @@ export async function runTransaction(
   }
   await loadAll(caller, results, options);
   return { succeeded, revision, ...wire.transactionIdOf(document), results };
+}
+
+/**
+ * Returns the error of a transaction that the client has built. A node names a part by its place,
+ * as in `success 2`, which the program has never seen. So the new message names its key.
+ */
+export function withKeyOfPart(error: unknown, json: wire.TransactionJson): unknown {
+  const found = error instanceof NotDoneError && /\b(compare|success) (\d+)\b/.exec(error.message);
+  const part = found && json[found[1] as "compare" | "success"][Number(found[2])];
+  if (!part) {
+    return error;
+  }
+  const name = `the key ${JSON.stringify(decodeUtf8(wire.keyOf(part)))}`;
+  return new NotDoneError({ ...error, message: error.message.replace(found[0], () => name) });
 }

@@ -8,6 +8,7 @@ import {
   decodeUtf8,
   encodeValue,
   fixedKey,
+  severalKeysAdvice,
   type Key,
   type Value,
 } from "../../base/values.ts";
@@ -266,6 +267,13 @@ function refusePositional(method: Method | Operation["op"], given: unknown): voi
   if (typeof given === "string" && ["list", "count", "watch", "mirror"].includes(method)) {
     throw new TypeError(`${wrong}; write ${method}({ prefix: ${JSON.stringify(given)} })`);
   }
+  if (typeof given === "string" && /^(get(Json)?|delete)$/.test(method)) {
+    throw new TypeError(`${wrong}; ${severalKeysAdvice}`);
+  }
+  const advice = typeof given === "string" && adviceFor(given, optionsByMethod.put);
+  if (/^put(Json)?$/.test(method) && advice) {
+    throw new TypeError(`${wrong}; use ${advice}`);
+  }
   if (/^put(Json)?$/.test(method) && /^(number|string)$/.test(typeof given)) {
     throw new TypeError(`${wrong}; for a time to live, write { ttl: "60s" }`);
   }
@@ -304,15 +312,30 @@ export function checkDeletionOptions(
   return checked;
 }
 
+/** The names that other clients have for the condition of a write. */
+const conditionName =
+  /^([nx]x|cas|etag|(only_?)?if.+|prev(Exist|Value|Index)|(mod)?revision|version)$/i;
+
 /** Advice for the options that other clients have, if a method has the member in the middle. */
 const adviceByName: readonly (readonly [name: RegExp, member: string, advice: string])[] = [
   [/^([ep]x|expir.*|.+ttl)$/i, "ttl", 'ttl, as in { ttl: "60s" }'],
+  [
+    conditionName,
+    "ifRevision",
+    "ifRevision with the key's revision; in a put, null means a new key",
+  ],
+  [conditionName, "previous", "cas(key, revision, value); the revision null means a new key"],
+  [/^(get|prev_?kv)$/i, "previous", "{ previous: true }"],
   [/^timeout$/, "wait", "wait or signal"],
   [/prefix|namespace/i, "endpoints", 'client.within("prefix/") for the keys with a prefix'],
   [/^(ur[il]|host|hostname|port|node|server|address)(e?s)?$/i, "endpoints", '"endpoints"'],
   [/^(auth|password|apiKey)/i, "endpoints", '"token"'],
   [/^(ssl|ca|cert|key)$/i, "endpoints", '"tls"'],
 ];
+
+function adviceFor(name: string, members: MemberKinds): string | undefined {
+  return adviceByName.find(([pattern, own]) => pattern.test(name) && own in members)?.[2];
+}
 
 /** Checks the options of a client, like `checkOptions`. */
 export function checkClientOptions(given: FlotillaOptions): FlotillaOptions {
@@ -423,8 +446,7 @@ function checkMembers(
       continue;
     }
     if (kind === undefined) {
-      const fitting = adviceByName.find(([pattern, own]) => pattern.test(name) && own in members);
-      const advice = fitting?.[2] ?? Object.keys(members).join(", ");
+      const advice = adviceFor(name, members) ?? Object.keys(members).join(", ");
       throw new TypeError(`${where}: unknown "${name}"; use ${advice}`);
     }
     const [text, test] = kinds[kind];

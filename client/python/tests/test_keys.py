@@ -44,6 +44,36 @@ def test_a_refusal_names_its_limit(client, key):
         client.delete_prefix("k" * 1025)
 
 
+def test_a_first_guess_gets_the_way_that_works(client, key):
+    for advice, guess in [
+        ("use batch", lambda: client.get([key, "b"])),
+        ("use batch", lambda: client.get(key, "b")),
+        ("use batch", lambda: client.delete((key, "b"))),
+        ("use batch", lambda: client.put({key: "1"}, "")),
+        ("use if_revision", lambda: client.put(key, "", nx=True)),
+        ("use if_revision", lambda: client.put(key, "", ifRevision=0)),
+        ("use if_revision", lambda: client.delete(key, revision=1)),
+        ("ttl=60", lambda: client.put(key, "", ex=60)),
+        ("ttl=60", lambda: client.put(key, "", 60)),
+    ]:
+        with pytest.raises(TypeError, match=advice):
+            guess()
+    assert client.get(key) is None
+
+
+def test_a_refused_update_names_no_list_of_the_request(client, key):
+    with pytest.raises(flotilla.NotDoneError, match=r"^[^\"]*too many parts.*several calls"):
+        client.update([f"{key}{number}" for number in range(129)], lambda *_: [])
+    writes = [Put(key + "a", ""), Put(key + "b", "", ttl="soon")]
+    with pytest.raises(flotilla.NotDoneError, match=f"of the key '{key}b'"):
+        client.update([key], lambda _: writes)
+    client.enqueue(key + "q/", "")
+    with client.take(key + "q/") as job:
+        with pytest.raises(flotilla.NotDoneError, match=f"of the key '{key}b'"):
+            job.finish(writes)
+        job.finish()
+
+
 def test_counters_have_any_size(client, key):
     assert client.increment(key, -(10**30)) == -(10**30)
     client.append(key, "x")

@@ -5,7 +5,7 @@ import { shareClass } from "../../base/package-copies.ts";
 import { PrefixScope } from "../../base/prefix-scope.ts";
 import { milliseconds, sleep, type Duration } from "../../base/time.ts";
 import { keyBytes, type Entry } from "../../base/values.ts";
-import { runTransaction } from "../../calls/keys/txn.ts";
+import { runTransaction, withKeyOfPart } from "../../calls/keys/txn.ts";
 import { checkOperations, checkOptions } from "../../calls/shared/checks.ts";
 import { retryWhileRateLimited } from "../../connection/backoff.ts";
 import type { Caller } from "../../connection/caller.ts";
@@ -183,7 +183,10 @@ export class Job extends Lock {
     if (writes.length > 0) {
       const whole = new PrefixScope(this.viewPrefix).operations(writes);
       const json = transactionJson({ success: [{ op: "delete", key }, ...whole] });
-      const send = () => runTransaction(this.#caller, json, { fence: this }, true);
+      const send = () =>
+        runTransaction(this.#caller, json, { fence: this }, true).catch((error: unknown) =>
+          Promise.reject(withKeyOfPart(error, json)),
+        );
       await Job.awaitFinish(this, retryWhileRateLimited([super.signal], send));
       Job.markFinished(this);
     } else if (!this.#isCommitted) {

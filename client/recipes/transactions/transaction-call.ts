@@ -2,7 +2,7 @@ import { hasCode, NotDoneError, OutcomeUnknownError } from "../../base/errors.ts
 import type { PrefixScope } from "../../base/prefix-scope.ts";
 import { after, milliseconds, now, onAbort } from "../../base/time.ts";
 import type { Entry, Key } from "../../base/values.ts";
-import { runTransaction } from "../../calls/keys/txn.ts";
+import { runTransaction, withKeyOfPart } from "../../calls/keys/txn.ts";
 import { getEntry } from "../../calls/large/load.ts";
 import type { LoadOptions, TransactionOptions } from "../../calls/shared/options.ts";
 import type { Caller, CallOptions } from "../../connection/caller.ts";
@@ -195,7 +195,9 @@ export class TransactionCall<Result> {
       .commit(
         this.#answers.ofWrite(runTransaction(this.#caller, json, options, job !== null, rival)),
       )
-      .catch((error: unknown) => Promise.reject(this.#commitFailureOf(error, hasWrites)));
+      .catch((error: unknown) =>
+        Promise.reject(this.#commitFailureOf(withKeyOfPart(error, json), hasWrites)),
+      );
     const { succeeded } = await (job === null ? request : Job.awaitFinish(job, request));
     if (succeeded && job !== null) {
       Job.markFinished(job);

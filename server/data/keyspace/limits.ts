@@ -1,6 +1,6 @@
 import { lockValueBytesMax } from "../../../storage/commands/lock-commands.ts";
 import { ServiceError } from "../../base/api/errors.ts";
-import { limitText, sizeRefusal, storedKeyBytesMax } from "../../base/api/limits.ts";
+import { sizeRefusal, tooManyParts, storedKeyBytesMax } from "../../base/api/limits.ts";
 import type { Config } from "../../base/config/config.ts";
 import type { CommandRequest, Operation, TransactionRequest } from "./operations.ts";
 
@@ -62,7 +62,7 @@ function checkTransaction(request: TransactionRequest, limits: SizeLimits): read
     throw new ServiceError("bad_request", "the transaction contains no key");
   }
   if (parts > limits.batchOperationsMax) {
-    const detail = `the transaction has ${parts} parts; ${limitText("operations", limits.batchOperationsMax)}`;
+    const detail = tooManyParts(`the transaction has ${parts} parts`, limits.batchOperationsMax);
     throw new ServiceError("bad_request", detail);
   }
   return [
@@ -79,7 +79,10 @@ export function checkOperations(
   limits: SizeLimits,
 ): readonly Uint8Array[] {
   if (all.length > limits.batchOperationsMax) {
-    const detail = `the request has ${all.length} operations; ${limitText("operations", limits.batchOperationsMax)}`;
+    const detail = tooManyParts(
+      `the request has ${all.length} operations`,
+      limits.batchOperationsMax,
+    );
     throw new ServiceError("bad_request", detail);
   }
   const long: Uint8Array[] = [];

@@ -51,6 +51,14 @@ test("The client", async (context) => {
     assert.equal((await client.get(key))?.text(), "kept");
   });
 
+  await context.test("names the key of a write with which a job cannot finish", async () => {
+    await client.enqueue("{j}/", "");
+    await using job = await client.take("{j}/");
+    const writes = [{ ...put, key: "{j}done", value: "x".repeat(1_100_000) }];
+    await assert.rejects(job.finish(writes), { code: "value_too_large", message: /"\{j\}done"/ });
+    await job.finish();
+  });
+
   await context.test("accepts null and undefined for an option that is not set", async () => {
     await client.put("{s}a", "1", { idempotencyKey: null as never });
     const compare = [{ key: "{s}a", value: undefined, exists: true }];

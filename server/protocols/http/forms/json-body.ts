@@ -4,7 +4,7 @@ import { runWork } from "../../../base/runtime/long-work.ts";
 import { type BodyLimit, readBody } from "./body-reader.ts";
 import { fitsOperations } from "./json-structure.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
-import { limitText, sizeRefusal } from "../../../base/api/limits.ts";
+import { sizeRefusal, tooManyParts } from "../../../base/api/limits.ts";
 
 declare module "fastify" {
   interface FastifyContextConfig {
@@ -76,7 +76,7 @@ export function readJsonStrictly(
 function tooManyMembers(operationsMax: number): ServiceError {
   return new ServiceError(
     "bad_request",
-    `the body has too many members or lists; ${limitText("operations", operationsMax)}`,
+    tooManyParts("the body has too many members or lists", operationsMax),
   );
 }
 

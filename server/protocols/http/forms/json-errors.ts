@@ -1,6 +1,6 @@
 import { ServiceError } from "../../../base/api/errors.ts";
 import { mistakeText, ttlExcess } from "./duration.ts";
-import { limitText } from "../../../base/api/limits.ts";
+import { tooManyParts } from "../../../base/api/limits.ts";
 
 /** An error of Ajv with the option `verbose`. */
 export interface SchemaError {
@@ -44,7 +44,8 @@ export function formError(errors: readonly SchemaError[]): ServiceError {
 function excessOf({ keyword, instancePath, params, data }: SchemaError): string | null {
   const where = describePath(instancePath);
   if (keyword === "maxItems" && /^\/(operations|compare|success|failure)$/.test(instancePath)) {
-    return `${where} has too many entries; ${limitText("operations", Number(params["limit"]))}`;
+    // A client may have built these lists, so their names would mean nothing to its program.
+    return tooManyParts("the request has too many parts", Number(params["limit"]));
   }
   const isTtl =
     instancePath.endsWith("/ttl") && (typeof data === "string" || typeof data === "number");

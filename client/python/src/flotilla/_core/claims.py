@@ -11,6 +11,7 @@ from datetime import datetime
 from typing import Literal, cast
 
 from . import keys
+from .advice import naming_keys
 from .calls import Cluster, Request, call, checked_name, combined, this_process
 from .errors import (
     FlotillaError,
@@ -518,7 +519,8 @@ def _commit(cluster: Cluster, claim: Claim, operations: list[Operation]) -> Plan
     """Waits for the user's rate limit as long as the job is held, so that it does not run again."""
     while True:
         try:
-            yield from txn(cluster, operations, fence=claim)
+            with naming_keys(operations):
+                yield from txn(cluster, operations, fence=claim)
             return
         except NotDoneError as error:
             if error.code != "rate_limited" or claim.remaining == 0:

@@ -4,6 +4,7 @@ import hashlib
 import os
 from datetime import datetime, timedelta
 
+from .advice import advised
 from .calls import TEST_SCOPE, Cluster, Request, call
 from .errors import NotDoneError, NotFoundError, OutcomeUnknownError
 from .pages import Pages
@@ -40,6 +41,7 @@ from .values import (
 groups_of_tests: set[str] = set()
 
 
+@advised
 def get(
     cluster: Cluster,
     key: Key,
@@ -73,6 +75,7 @@ def get_changed(cluster: Cluster, key: Key, timeout: Duration | None) -> Plan[En
         raise OutcomeUnknownError(message, error.code, error.problem) from error
 
 
+@advised
 def put(
     cluster: Cluster,
     key: Key,
@@ -99,6 +102,7 @@ def put(
     return written_of((yield from call(cluster, request, timeout)).json())
 
 
+@advised
 def delete(
     cluster: Cluster,
     key: Key,
@@ -115,6 +119,7 @@ def delete(
     return bool(answer.json()["deleted"])
 
 
+@advised
 def increment(
     cluster: Cluster,
     key: Key,
@@ -146,6 +151,7 @@ def increment(
     return Incremented(value, entry.expires_in)
 
 
+@advised
 def append(
     cluster: Cluster,
     key: Key,

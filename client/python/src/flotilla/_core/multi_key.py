@@ -4,6 +4,7 @@ import os
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 
+from .advice import naming_keys
 from .calls import FINAL_CODES, Cluster, Request, call
 from .errors import Failure, FlotillaError, NotDoneError, OutcomeUnknownError
 from .keys import get_changed
@@ -264,7 +265,8 @@ def _commit(
     # Forked processes share the name, but not the latches.
     rival = f"{cluster.latches.rival_name}-{os.getpid()}"
     try:
-        return (yield from _txn(cluster, writes, compare, (), fence, None, timeout, rival))
+        with naming_keys(writes, compare):
+            return (yield from _txn(cluster, writes, compare, (), fence, None, timeout, rival))
     except OutcomeUnknownError as error:
         error.idempotency_key = None  # Another call would read again, and be another request.
         raise

@@ -3,7 +3,7 @@
 import base64
 import math
 import operator
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from typing import Any, Literal, Protocol, TypeAlias, get_args
@@ -24,6 +24,8 @@ Consistency: TypeAlias = Literal["linearizable", "lease", "session", "stale"]
 #: With `snapshot`, all pages of a list show one moment.
 ListConsistency: TypeAlias = Literal[Consistency, "snapshot"]
 Document: TypeAlias = Mapping[str, Any]
+
+SEVERAL_KEYS = "for several keys, use batch, as in batch([Get(key) for key in keys])"
 
 
 class Fence(Protocol):
@@ -151,7 +153,8 @@ def key_bytes(key: Key) -> bytes:
         return key.encode(errors="surrogateescape")
     if isinstance(key, bytes):
         return key
-    raise TypeError(f"a key is str or bytes, not {type(key).__name__}")
+    advice = f"; {SEVERAL_KEYS}" if isinstance(key, Iterable) else ""
+    raise TypeError(f"a key is str or bytes, not {type(key).__name__}{advice}")
 
 
 def key_text(key: Key) -> str:
