@@ -26,6 +26,8 @@ export const featureLevels = {
   unchanged_scans: 9,
   /** A touch can return its key, and can be part of a transaction. */
   sliding_expiry: 9,
+  /** A count adds up the sizes of its keys and values. */
+  sizes: 9,
 } as const;
 
 /** Name of a feature in `featureLevels`. */

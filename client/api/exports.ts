@@ -80,4 +80,5 @@ export type { OpenTransaction } from "../recipes/transactions/open-transaction.t
 export type { TlsOptions } from "../connection/transport/transport.ts";
 export type { Entry, Key, LargeValue, Value } from "../base/values.ts";
 export type { View } from "./view.ts";
+export type { Size, Sizes } from "../calls/keys/list.ts";
 export type { WatchEvent } from "../calls/keys/watch.ts";

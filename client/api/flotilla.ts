@@ -28,7 +28,7 @@ import { takeBackup } from "../calls/admin/take-backup.ts";
 import { TerraformStates } from "../calls/admin/terraform.ts";
 import { runBatch } from "../calls/keys/batch.ts";
 import { deletePrefix } from "../calls/keys/delete-prefix.ts";
-import { countKeys, listEntries } from "../calls/keys/list.ts";
+import { countKeys, listEntries, type Sizes, sumSizes } from "../calls/keys/list.ts";
 import { putValue, replaceValue } from "../calls/keys/put.ts";
 import { runTransaction } from "../calls/keys/txn.ts";
 import { watch, type WatchEvent } from "../calls/keys/watch.ts";
@@ -299,6 +299,14 @@ export class FlotillaClient implements AsyncDisposable {
   /** Returns the number of keys that `list` would yield, without reading them. */
   async count(options: RangeOptions = {}): Promise<number> {
     return countKeys(this.#caller, checkOptions("count", options));
+  }
+
+  /**
+   * Returns the number of keys, and the size of these keys and their values. With a `delimiter`,
+   * also returns both for each folder. No value is transferred.
+   */
+  async sizes(options: RangeOptions = {}): Promise<Sizes> {
+    return sumSizes(this.#caller, checkOptions("sizes", options));
   }
 
   /**

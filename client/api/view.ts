@@ -15,6 +15,7 @@ import type {
 import { PrefixScope, wholeEntry } from "../base/prefix-scope.ts";
 import type { Duration } from "../base/time.ts";
 import { decodeUtf8, Entry, type Key, type Value } from "../base/values.ts";
+import type { Sizes } from "../calls/keys/list.ts";
 import type { WatchEvent } from "../calls/keys/watch.ts";
 import type { Download, DownloadOptions } from "../calls/large/download.ts";
 import type { StreamedValue } from "../calls/large/source.ts";
@@ -190,6 +191,11 @@ export class PrefixView {
     return this.#client.count(this.#rangeOptions(checkOptions("count", given)));
   }
 
+  async sizes(given: calls.RangeOptions = {}): Promise<Sizes> {
+    const sizes = await this.#client.sizes(this.#rangeOptions(checkOptions("sizes", given)));
+    return { ...sizes, folders: sizes.folders.map((each) => this.#unprefixed(each)) };
+  }
+
   watch(given: WatchOptions = {}): AsyncGenerator<WatchEvent> {
     const events = this.#client.watch(this.#watchOptions(checkWatchOptions("watch", given)));
     return interruptible(this.#events(events), () => void events.return(undefined));
@@ -292,8 +298,7 @@ export class PrefixView {
 
   async *jobs(prefix: string, options: CallOptions = {}): AsyncGenerator<JobInfo> {
     for await (const job of this.#client.jobs(this.#nonEmpty(prefix), options)) {
-      const keyBytes = this.#scope.shortKey(job.keyBytes);
-      yield { ...job, key: decodeUtf8(keyBytes), keyBytes };
+      yield this.#unprefixed(job);
     }
   }
 
@@ -319,6 +324,11 @@ export class PrefixView {
 
   #prefixed(name: string): string {
     return this.#scope.prefix + checkName("a name or a prefix", name);
+  }
+
+  #unprefixed<Named extends Pick<Entry, "key" | "keyBytes">>(named: Named): Named {
+    const keyBytes = this.#scope.shortKey(named.keyBytes);
+    return { ...named, key: decodeUtf8(keyBytes), keyBytes };
   }
 
   /** Prefixes a name, but rejects an empty one, which as a queue would span the whole view. */

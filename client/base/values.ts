@@ -294,6 +294,8 @@ export class Entry {
   readonly expiresInMs: number | null;
   /** The key's TTL group, as bytes if its name is not UTF-8. Only `list` gives it. */
   declare readonly ttlGroup?: Key;
+  /** Set for a folder in a list with a `delimiter`. It has a key, but no value and no revision. */
+  declare readonly isFolder?: true;
   /** Size and digest of the value, if it is large. */
   declare readonly large?: LargeValue;
   /**

@@ -62,6 +62,12 @@ const boundOptions = {
   "--start <key>": "leave out the keys below this one",
   "--end <key>": "leave out this key and those above it",
 };
+const rangeOptions = {
+  ...boundOptions,
+  "--stale": "accept an older list, which the nearest node can return at once",
+  "--max-staleness <time>": "like --stale, but accept no list that is older than this",
+  "--snapshot": "show all keys as of one moment, so never half a transaction",
+};
 const graceOption = {
   "--grace <duration>": "time that the command has to end after a signal, before SIGKILL (10s)",
 };
@@ -104,18 +110,27 @@ const keyCommands: readonly (CommandDescription | LocalCommandDescription)[] = [
       "--limit <n>": "list at most this number of keys",
       "--reverse": "begin with the last key",
       "--count": "print only the number of keys",
-      ...boundOptions,
-      "--stale": "accept an older list, which the nearest node can return at once",
-      "--max-staleness <time>": "like --stale, but accept no list that is older than this",
-      "--snapshot": "show all keys as of one moment, so never half a transaction",
+      "--delimiter <text>": "show the keys of a folder, which ends with this text, as one line",
+      ...rangeOptions,
       ...largeOption,
     },
     examples: [
-      "flotilla ls",
+      "flotilla ls --delimiter /",
       "flotilla ls session/ -o table",
       "flotilla ls log/ --reverse --limit 10",
     ],
     load: async () => (await import("./keys/keys.ts")).ls,
+  },
+  {
+    usage: "du [prefix]",
+    summary: "show the largest folders, with the size of their keys and values",
+    options: {
+      "--limit <n>": "show at most this number of folders (100)",
+      "--delimiter <text>": "the text that ends the name of a folder (/)",
+      ...rangeOptions,
+    },
+    examples: ["flotilla du", "flotilla du tenants/ --limit 10"],
+    load: async () => (await import("./keys/keys.ts")).du,
   },
   {
     usage: "incr <key> [by]",

@@ -102,6 +102,10 @@ export const suites: Readonly<Record<string, Suite>> = {
     about: "a user above its limit, JWTs, and invalid ones [--rounds N --seconds N --limit N]",
     program: "teams.ts",
   },
+  tenants: {
+    about: "rights of many tenants beside 50, and du [--tenants N --keys N --only rights,sizes]",
+    program: "tenants.ts",
+  },
   latency: {
     about: "latencies at a fixed rate, and failover, beside etcd [--rate N --rounds N --seconds N]",
     program: "latency.ts",

@@ -4,6 +4,7 @@ import type { Replica } from "../../cluster/multiraft/replica/replica.ts";
 import type { ShardId, Term } from "../../cluster/types.ts";
 import type { KvStateMachine } from "../../storage/machine/kv-state-machine.ts";
 import {
+  folderBytes,
   itemBytes,
   locksBytes,
   type Query,
@@ -377,7 +378,8 @@ function bytesOfList(result: QueryResult): number {
   if (result.type !== "scan") {
     return result.type === "locks" ? locksBytes(result.locks) : 0;
   }
-  return result.items.reduce((sum, item) => sum + itemBytes(item), 0);
+  const folders = result.counted?.sizes?.folders.reduce((sum, it) => sum + folderBytes(it), 0);
+  return result.items.reduce((sum, item) => sum + itemBytes(item), folders ?? 0);
 }
 
 /** Returns whether a loading shard answers a query. A recovery aligns its arcs with the map. */

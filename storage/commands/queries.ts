@@ -66,6 +66,17 @@ export interface ScanQuery {
    * Needs the feature `unchanged_scans`.
    */
   readonly since?: LogIndex | undefined;
+  /** Lets a count return `sizes`, too. Needs the feature `sizes`. */
+  readonly sizes?: SizesQuestion | undefined;
+}
+
+/** Says how a count divides its keys into folders. */
+export interface SizesQuestion {
+  /** A folder ends with its first occurrence after `prefixBytes`. Empty: there are no folders. */
+  readonly delimiter: Uint8Array;
+  readonly prefixBytes: number;
+  /** The count stops before a further folder once its folders have this size; see `folderBytes`. */
+  readonly folderBytesMax: number;
 }
 
 /**
@@ -94,6 +105,25 @@ export interface LiveRecord extends KeyRecord {
 export interface RangeCount {
   readonly count: number;
   readonly next: Uint8Array | null;
+  readonly sizes?: RangeSizes | undefined;
+}
+
+/** The size of all counted keys and their values, and the part of each folder, in byte order. */
+export interface RangeSizes {
+  readonly bytes: number;
+  readonly folders: readonly FolderSize[];
+}
+
+/** The counted keys of a folder. `name` has one character per byte. */
+export interface FolderSize {
+  readonly name: string;
+  count: number;
+  bytes: number;
+}
+
+/** Returns the estimated memory of a folder in an answer. */
+export function folderBytes({ name }: FolderSize): number {
+  return 128 + name.length;
 }
 
 /** One key of a scan. */

@@ -3,6 +3,7 @@ import { contentTypeField } from "../codec/content-types.ts";
 import * as field from "../codec/fields.ts";
 import { Field } from "../codec/fields.ts";
 import { decodeWith, encodeWith } from "../codec/wire-codec.ts";
+import { latin1Of } from "../disk/key-ranges.ts";
 import { arcQueryForms, arcsAnswerFields, holdingFields } from "./arc-commands.ts";
 import { gateFields } from "./closure.ts";
 import { largeQueryForms, stageField } from "./large-commands.ts";
@@ -10,13 +11,16 @@ import { lockView } from "./lock-commands.ts";
 import { readManifest, withManifest } from "./large-manifest.ts";
 import { heldLocksFields } from "./moved-locks.ts";
 import type {
+  FolderSize,
   RangeCount,
+  RangeSizes,
   LiveRecord,
   NamedLock,
   Query,
   QueryResult,
   ScanItem,
   ScanQuery,
+  SizesQuestion,
 } from "./queries.ts";
 import { writeRecord } from "./record-codec.ts";
 import { contentsFields, progressFields } from "./restore-commands.ts";
@@ -35,6 +39,7 @@ const scan = {
   keysOnly: bool,
   mode: implied<ScanQuery["mode"]>(undefined),
   since: implied<LogIndex | undefined>(undefined),
+  sizes: implied<SizesQuestion | undefined>(undefined),
 };
 const flag = new Field<true | undefined>(
   (writer, value) => writer.bool(value === true),
@@ -46,6 +51,15 @@ const scanMode = new Field<ScanQuery["mode"]>(
   (writer, mode) => writer.bool(mode === "count"),
   (reader) => (reader.bool() ? "count" : "reverse"),
 );
+
+const scanSince = {
+  ...scan,
+  withGroups: flag,
+  at: anyMoment,
+  mode: maybe(scanMode),
+  since: maybe(index),
+};
+const sizesQuestion = field.struct({ delimiter: bytes, prefixBytes: uint, folderBytesMax: uint });
 
 function maybe<T>(inner: Field<T>): Field<T | undefined> {
   const { write, read } = optional(inner);
@@ -86,13 +100,12 @@ const queries = field.union<Query>("query", {
           fields: { ...scan, withGroups: flag, at: anyMoment, mode: scanMode },
           later: {
             code: 100,
-            isNeeded: ({ since }) => since !== undefined,
-            fields: {
-              ...scan,
-              withGroups: flag,
-              at: anyMoment,
-              mode: maybe(scanMode),
-              since: maybe(index),
+            isNeeded: ({ since, sizes }) => (since ?? sizes) !== undefined,
+            fields: scanSince,
+            later: {
+              code: 120,
+              isNeeded: ({ sizes }) => sizes !== undefined,
+              fields: { ...scanSince, sizes: maybe(sizesQuestion) },
             },
           },
         },
@@ -180,7 +193,19 @@ const page = {
   counted: implied<RangeCount | undefined>(undefined),
   isUnchanged: implied<true | undefined>(undefined),
 };
-const keyCount = field.struct<RangeCount>({ count: uint, next: optional(bytes) });
+const countFields = { count: uint, next: optional(bytes) };
+const keyCount = field.struct<RangeCount>({
+  ...countFields,
+  sizes: implied<RangeSizes | undefined>(undefined),
+});
+const folderName = new Field<string>(
+  (writer, name) => writer.bytes(Buffer.from(name, "latin1")),
+  (reader) => latin1Of(reader.bytes()),
+);
+const folders = list(field.struct<FolderSize>({ name: folderName, count: uint, bytes: uint }));
+const sizes = maybe(field.struct<RangeSizes>({ bytes: uint, folders }));
+const sizedCount = field.struct<RangeCount>({ ...countFields, sizes });
+const pageSince = { ...asOf, items: list(itemWithGroup), more: bool, isUnchanged: flag };
 
 type Plain<T> = T extends unknown ? Omit<T, "lastMove"> : never;
 
@@ -213,13 +238,12 @@ const results = field.union<Plain<QueryResult>>("answer", {
         },
         later: {
           code: 100,
-          isNeeded: ({ isUnchanged }) => isUnchanged !== undefined,
-          fields: {
-            ...asOf,
-            items: list(itemWithGroup),
-            more: bool,
-            counted: maybe(keyCount),
-            isUnchanged: flag,
+          isNeeded: ({ counted, isUnchanged }) => (counted?.sizes ?? isUnchanged) !== undefined,
+          fields: { ...pageSince, counted: maybe(keyCount) },
+          later: {
+            code: 120,
+            isNeeded: ({ counted }) => counted?.sizes !== undefined,
+            fields: { ...pageSince, counted: maybe(sizedCount) },
           },
         },
       },

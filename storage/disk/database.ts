@@ -115,12 +115,17 @@ export interface IterateOptions {
   readonly keysOnly?: boolean;
   /** The first bytes of all keys, if the caller uses `nextNames`. Needs `keysOnly`, and ascends. */
   readonly namesAfter?: Uint8Array;
+  /** True: a row may lack a value that is stored apart from it; see `HeadPair`. */
+  readonly headsOnly?: boolean;
   /** Returns false for a key whose value the caller ignores. The value may then be incomplete. */
   readonly needsValue?: ((key: Uint8Array) => boolean) | undefined;
 }
 
 /** A key and its value. The caller may keep and change both. */
 export type DatabasePair = readonly [key: Uint8Array, value: Uint8Array];
+
+/** A pair whose value is only the `rest` of a `SplitRecord`, with the length of its tail. */
+export type HeadPair = DatabasePair & { readonly tailBytes?: number };
 
 /** Reads the pairs of a range in several steps. The caller must close it. */
 export interface DatabaseIterator {

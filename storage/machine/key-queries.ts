@@ -10,6 +10,7 @@ import {
 } from "../commands/commands.ts";
 import { decodeStoredRecord, groupOf, type StoredRecord } from "./keys/key-record.ts";
 import type { KeyTable } from "./keys/key-table.ts";
+import { sumSizes } from "./keys/key-sizes.ts";
 import { endOfPrefix, keyAfter, latin1Of } from "../disk/key-ranges.ts";
 import { decodeHolder, decodeStoredLock } from "./locks/lock-row.ts";
 import { lockView, type LockTable } from "./locks/lock-table.ts";
@@ -291,6 +292,9 @@ export class KeyQueries {
   async #count(query: ScanQuery, earlier: readonly ChangeEvent[]): Promise<RangeCount> {
     const { start, end, limit, bytesMax } = query;
     const isVisible = this.#tables.arcs.visible();
+    if (query.sizes !== undefined) {
+      return sumSizes(this.#store, { ...query, sizes: query.sizes }, earlier, isVisible);
+    }
     const changed = new Set(earlier.map(({ key }) => latin1Of(key)));
     const keyOf = (name: string): Uint8Array => Buffer.from(name, "latin1");
     const counts = (name: string): boolean =>

@@ -99,12 +99,11 @@ export abstract class ResolvingDatabase implements Database {
   }
 
   iterate(range: KeyRange, options: IterateOptions = {}): DatabaseIterator {
-    const { keysOnly, needsValue } = options;
     const inner = this.inner.iterate(range, options);
     const read = (reads: readonly FileRead[]): Promise<void> => this.#read(reads);
-    return keysOnly === true
+    return options.keysOnly === true
       ? inner
-      : new ResolvingIterator(inner, read, this.table.openView(), needsValue);
+      : new ResolvingIterator(inner, read, this.table.openView(), options);
   }
 
   clear(range: KeyRange): Promise<void> {
@@ -177,7 +176,7 @@ const stepBytesMax = 1024 * 1024;
 class ResolvingIterator implements DatabaseIterator {
   readonly #inner: DatabaseIterator;
   readonly #read: ReadAll;
-  readonly #needsValue: IterateOptions["needsValue"];
+  readonly #options: IterateOptions;
   readonly #endView: () => void;
   /** Pairs that were read from the database, but did not fit into the last step. */
   #left: readonly DatabasePair[] = [];
@@ -187,9 +186,9 @@ class ResolvingIterator implements DatabaseIterator {
     inner: DatabaseIterator,
     read: ReadAll,
     endView: () => void,
-    needsValue: IterateOptions["needsValue"],
+    options: IterateOptions,
   ) {
-    this.#needsValue = needsValue;
+    this.#options = options;
     this.#inner = inner;
     this.#read = read;
     this.#endView = endView;
@@ -223,8 +222,11 @@ class ResolvingIterator implements DatabaseIterator {
         break;
       }
       const stub = decodeStub(pair[0], pair[1]);
-      if (stub === null || this.#needsValue?.(pair[0]) === false) {
+      const tail = stub !== null && this.#options.headsOnly === true ? tailOf(stub) : null;
+      if (stub === null || this.#options.needsValue?.(pair[0]) === false) {
         pairs.push(pair);
+      } else if (tail !== null) {
+        pairs.push(Object.assign([pair[0], stub.rest] as const, { tailBytes: tail.length }));
       } else {
         const expanded = expandStub(stub);
         pairs.push([pair[0], expanded.record]);

@@ -1,4 +1,5 @@
-import type { Database, DatabaseIterator, DatabasePair, IterateOptions } from "../disk/database.ts";
+import { sealBytes } from "../disk/checksum.ts";
+import type { Database, DatabaseIterator, HeadPair, IterateOptions } from "../disk/database.ts";
 import { statePrefixBytes } from "../disk/keys.ts";
 import { openRow } from "../disk/sealed-row.ts";
 import type { StateDigest } from "../disk/digest.ts";
@@ -9,6 +10,8 @@ export interface StateRow {
   readonly key: Uint8Array;
   /** Content of the row, without its seal. */
   readonly body: Uint8Array;
+  /** The length of the value, if a scan with `headsOnly` has left it out of `body`. */
+  readonly tailBytes?: number;
 }
 
 /**
@@ -64,9 +67,9 @@ export class StateScan {
     await this.#iterator.close();
   }
 
-  #merge(pairs: readonly DatabasePair[]): readonly StateRow[] {
+  #merge(pairs: readonly HeadPair[]): readonly StateRow[] {
     const rows: StateRow[] = [];
-    for (const [key, record] of pairs) {
+    for (const { 0: key, 1: record, tailBytes } of pairs) {
       if (this.#overlayIndex < this.#overlay.length) {
         const id = stateRowId(key);
         this.#takeOverlay(rows, (row) => (this.#isReverse ? row.id > id : row.id < id));
@@ -77,7 +80,11 @@ export class StateScan {
           continue;
         }
       }
-      this.#push(rows, key, record);
+      if (tailBytes === undefined) {
+        this.#push(rows, key, record);
+      } else {
+        rows.push({ key: keyInTable(key), body: record.subarray(0, -sealBytes), tailBytes });
+      }
     }
     if (this.#isDone) {
       this.#takeOverlay(rows, () => true);

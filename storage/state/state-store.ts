@@ -455,7 +455,7 @@ export class StateStore {
     start: Uint8Array,
     end: Uint8Array | null,
     needsBody?: (key: Uint8Array) => boolean,
-    how: Pick<IterateOptions, "reverse"> = {},
+    how: Pick<IterateOptions, "reverse" | "headsOnly"> = {},
   ): StateScan {
     const needsValue = needsBody && ((key: Uint8Array): boolean => needsBody(keyInTable(key)));
     const range = stateRange(this.#prefix, table, start, end);

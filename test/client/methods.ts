@@ -54,6 +54,7 @@ export const others: Readonly<Record<string, Call>> = {
   download: (it, p, options) => it.download(`${p}k`, options),
   list: (it, _, options) => it.list(options).next(),
   count: (it, _, options) => it.count(options),
+  sizes: (it, _, options) => it.sizes(options),
   watch: (it, _, options) => it.watch(options).next(),
   mirror: (it, _, options) => it.mirror(options),
   lock: (it, p, options) => it.lock(`${p}l`, options ?? once),

@@ -106,6 +106,21 @@ describe("the dashboard's view of keys", needsBrowser, () => {
       await link(page, "readme").waitFor();
     });
 
+    await context.test("Sizes shows the largest folder first", async () => {
+      await put("used/a/1", "x");
+      await put("used/b/1", "x".repeat(2040));
+      await put("used/c", "");
+      await visit("folder=used/");
+      await entries(page, "2 folders and 1 key");
+      await press(page, "Sizes");
+      assert.deepEqual(await entries(page, "2.0 KiB in 3 keys"), ["b/", "a/"]);
+      assert.deepEqual(await page.locator(".entries small").allTextContents(), ["2.0 KiB", "9 B"]);
+      await check(page, "sizes");
+      await press(page, "Refresh");
+      await entries(page, "2 folders and 1 key");
+      await send("DELETE", "/v1/kv?prefix=used/");
+    });
+
     await context.test("a dead letter keeps its attempts and its error", async () => {
       const job = { attempts: 3, last_error: "no such address: ü & #" };
       const state = `job_state=${encodeURIComponent(JSON.stringify(job))}`;

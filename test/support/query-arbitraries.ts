@@ -39,6 +39,16 @@ export const anyQuery: fc.Arbitrary<Query> = fc.oneof(
     at: fc.option(revision, { nil: undefined }),
     mode: fc.constantFrom(undefined, "reverse" as const, "count" as const),
     since: fc.option(counted.map(LogIndex), { nil: undefined }),
+    sizes: fc.constant(undefined),
+  }),
+  fc.record({
+    type: fc.constant("scan" as const),
+    ...{ start: bytes, end: fc.option(bytes), limit: counted, bytesMax: counted },
+    ...{ keysOnly: fc.constant(true), withGroups: fc.constant(undefined) },
+    at: fc.option(revision, { nil: undefined }),
+    mode: fc.constant("count" as const),
+    since: fc.option(counted.map(LogIndex), { nil: undefined }),
+    sizes: fc.record({ delimiter: bytes, prefixBytes: counted, folderBytesMax: counted }),
   }),
   fc.record({ type: fc.constant("lock" as const), lock: bytes }),
   fc.record({
@@ -54,6 +64,12 @@ const item: fc.Arbitrary<ScanItem> = fc.record(
   { key: bytes, record: liveRecord, group: bytes },
   { requiredKeys: ["key", "record"] },
 );
+
+const latin1 = bytes.map((each) => Buffer.from(each).toString("latin1"));
+const sizes = fc.record({
+  bytes: counted,
+  folders: few(fc.record({ name: latin1, count: counted, bytes: counted })),
+});
 
 export const anyQueryResult: fc.Arbitrary<QueryResult> = fc.oneof(
   fc.record({
@@ -84,7 +100,11 @@ export const anyQueryResult: fc.Arbitrary<QueryResult> = fc.oneof(
     ...asOf,
     items: fc.constant([]),
     more: fc.boolean(),
-    counted: fc.record({ count: counted, next: fc.option(bytes) }),
+    counted: fc.record({
+      count: counted,
+      next: fc.option(bytes),
+      sizes: fc.option(sizes, { nil: undefined }),
+    }),
     isUnchanged: fc.constantFrom(true as const, undefined),
   }),
   fc.record({ type: fc.constant("lock" as const), ...asOf, lock }),

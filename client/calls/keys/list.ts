@@ -1,5 +1,5 @@
 import { limit } from "../../base/time.ts";
-import type { Entry } from "../../base/values.ts";
+import { decodeUtf8, type Entry } from "../../base/values.ts";
 import type { Caller } from "../../connection/caller.ts";
 import { answerWith, foreignAnswer } from "../../connection/failed-attempt.ts";
 import * as wire from "../../connection/http/wire.ts";
@@ -36,11 +36,14 @@ export async function* listEntries(
       throw foreignAnswer(caller.endpoints.urls.join());
     }
     const run: Entry[] = [];
-    for (const item of wire.listOf(page["items"])) {
+    for (const item of itemsOf(page, reverse)) {
       if (size.left === 0) {
         break;
       }
       const entry = wire.entryOf(item);
+      if (item["is_folder"] === true) {
+        Object.assign(entry, { isFolder: true });
+      }
       if (item["job_state"] !== undefined) {
         jobStates?.set(entry, item["job_state"]);
       }
@@ -65,29 +68,86 @@ export async function* listEntries(
   }
 }
 
+/** Returns the keys and the folders of a page in the order of their list. */
+function itemsOf(page: wire.Document, reverse = false): readonly wire.Document[] {
+  const items = wire.listOf(page["items"]);
+  const folders = wire.listOf(page["prefixes"]).map((each) => ({ ...each, is_folder: true }));
+  if (folders.length === 0) {
+    return items;
+  }
+  return [...items, ...folders]
+    .map((item) => ({ item, name: String.fromCharCode(...wire.keyOf(item)) }))
+    .sort((a, b) => (a.name < b.name === reverse ? 1 : -1))
+    .map(({ item }) => item);
+}
+
 /** Counts keys, with as many requests as that needs. */
 export async function countKeys(caller: Caller, given: RangeOptions): Promise<number> {
-  const { read } = readerOf(caller, given);
   let count = 0;
+  for await (const page of countedPages(caller, given, false)) {
+    count += Number(page["count"]);
+  }
+  return count;
+}
+
+/** A number of keys, and the size of these keys and their values. */
+export interface Size {
+  count: number;
+  sizeBytes: number;
+}
+
+/** The size of a range, and that of each folder in it, in the order of their keys. */
+export interface Sizes extends Size {
+  folders: (Size & Pick<Entry, "key" | "keyBytes">)[];
+}
+
+/** Adds up the sizes of keys, with as many requests as that needs. */
+export async function sumSizes(caller: Caller, given: RangeOptions): Promise<Sizes> {
+  const sizes: Sizes = { count: 0, sizeBytes: 0, folders: [] };
+  const add = (sum: Size, part: wire.Document): void => {
+    sum.count += Number(part["count"]);
+    sum.sizeBytes += Number(part["size_bytes"]);
+  };
+  for await (const page of countedPages(caller, given, true)) {
+    add(sizes, page);
+    wire.listOf(page["prefixes"]).forEach((part, at) => {
+      const keyBytes = wire.keyOf(part);
+      let folder = sizes.folders.at(-1);
+      // The last folder of a page can continue on the next one.
+      if (folder === undefined || at > 0 || String(folder.keyBytes) !== String(keyBytes)) {
+        folder = { key: decodeUtf8(keyBytes), keyBytes, count: 0, sizeBytes: 0 };
+        sizes.folders.push(folder);
+      }
+      add(folder, part);
+    });
+  }
+  return sizes;
+}
+
+async function* countedPages(
+  caller: Caller,
+  given: RangeOptions,
+  sizes: boolean,
+): AsyncGenerator<wire.Document> {
+  const { read } = readerOf(caller, given);
   let cursor: string | undefined;
   do {
-    const page = answerWith(await read({ count: true, cursor }), "count");
-    count += Number(page["count"]);
+    const page = answerWith(await read({ count: true, sizes, cursor }), "count");
+    yield page;
     cursor = wire.nextCursorOf(page);
   } while (cursor !== undefined);
-  return count;
 }
 
 /** Returns a function that reads the body of a page, and the options for reads of its keys. */
 function readerOf(caller: Caller, given: RangeOptions) {
-  const { prefix, start, end, consistency } = given;
+  const { prefix, start, end, delimiter, consistency } = given;
   const isSnapshot = consistency === "snapshot";
   const options = (isSnapshot ? { ...given, consistency: "linearizable" } : given) as ReadOptions;
   const how = {
     headers: sessionHeaders(caller, options),
     isLocal: isLocalRead(options),
   };
-  const range = { prefix, start, end, ...consistencyQuery(options), consistency };
+  const range = { prefix, start, end, delimiter, ...consistencyQuery(options), consistency };
   const read = (query: wire.QueryParameters, signal = options.signal, isAhead = false) => {
     const path = wire.pathWith(wire.paths.range, { ...range, ...query });
     const request = { method: "GET", kind: "repeatable", path, isAhead, ...how } as const;

@@ -57,7 +57,13 @@ const read: MemberKinds<options.ReadOptions> = {
   consistency: "string",
   maxStaleness: "any",
 };
-const range = { ...read, prefix: "string", start: "string", end: "string" } as const;
+const range = {
+  ...read,
+  prefix: "string",
+  start: "string",
+  end: "string",
+  delimiter: "string",
+} as const;
 const write: MemberKinds<options.KeyOptions> = { ...read, idempotencyKey: "string", fence: "any" };
 const stored = { ttl: "any", delay: "any", at: "any", contentType: "any" } as const;
 const put: MemberKinds<options.PutOptions> = {
@@ -109,6 +115,7 @@ const optionsByMethod = {
   touch: { ...write, ifRevision: "any", record: "boolean" },
   list: { ...range, keysOnly: "boolean", reverse: "boolean", limit: "count" },
   count: range,
+  sizes: range,
   watch: {
     ...followed,
     initial: "boolean",
@@ -199,6 +206,7 @@ const copiers: Readonly<Record<string, (value: never) => unknown>> = {
   fence: fixedFence,
   start: (start: string) => checkName("the start", start),
   end: (end: string) => checkName("the end", end),
+  delimiter: (delimiter: string) => checkName("the delimiter", delimiter),
   owner: (owner: string) => checkName("the owner", owner),
   failed: checkQueue,
   prefix: (prefix: string | readonly string[]) =>
@@ -264,7 +272,7 @@ function refusePositional(method: Method | Operation["op"], given: unknown): voi
     return;
   }
   const wrong = `the options of ${method} must be a plain object`;
-  if (typeof given === "string" && ["list", "count", "watch", "mirror"].includes(method)) {
+  if (typeof given === "string" && ["list", "count", "sizes", "watch", "mirror"].includes(method)) {
     throw new TypeError(`${wrong}; write ${method}({ prefix: ${JSON.stringify(given)} })`);
   }
   if (typeof given === "string" && /^(get(Json)?|delete)$/.test(method)) {

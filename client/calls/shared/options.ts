@@ -112,6 +112,8 @@ export interface RangeOptions extends Omit<ReadOptions, "consistency"> {
   readonly start?: string | undefined;
   /** Leaves out this key and those above it. */
   readonly end?: string | undefined;
+  /** Keys that are equal up to its next occurrence after the prefix form one folder. */
+  readonly delimiter?: string | undefined;
 }
 
 /** Options of `list`. */

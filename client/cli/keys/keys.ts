@@ -4,8 +4,8 @@ import type { FlotillaClient } from "../../api/flotilla.ts";
 import { OutcomeUnknownError } from "../../base/errors.ts";
 import type { Entry, Key } from "../../base/values.ts";
 import { deletePrefix, throwWorst } from "../../calls/keys/delete-prefix.ts";
-import { listEntries } from "../../calls/keys/list.ts";
-import type { DeletePrefixOptions } from "../../calls/shared/options.ts";
+import { listEntries, type Size } from "../../calls/keys/list.ts";
+import type { DeletePrefixOptions, RangeOptions } from "../../calls/shared/options.ts";
 import type { Caller } from "../../connection/caller.ts";
 import { Exit, exitCodes } from "../base/failure.ts";
 import { durationOf, keyArgument, UsageError, type Input } from "../base/input.ts";
@@ -13,11 +13,14 @@ import {
   confirmOrExit,
   entryJson,
   formatOf,
+  keyJson,
   keyText,
   note,
   print,
+  printList,
   printTable,
   report,
+  sizeText,
   timeText,
   valueText,
   write,
@@ -232,15 +235,7 @@ export async function touch(input: Input, { client, caller }: Connection): Promi
 export async function ls(input: Input, { client, caller }: Connection): Promise<void> {
   const format = formatOf(input);
   const max = input.count("limit", Number.MAX_SAFE_INTEGER);
-  if (input.has("snapshot")) {
-    input.refuse(["stale", "maxStaleness"], "does not go with --snapshot");
-  }
-  const options = input.has("snapshot")
-    ? ({ consistency: "snapshot" } as const)
-    : readOptionsOf(input);
-  const start = input.text("start");
-  const end = input.text("end");
-  const range = { prefix: input.args[0] ?? "", start, end, ...options };
+  const range = rangeOf(input);
   if (input.has("count")) {
     input.refuse(["limit"], "does not go with --count");
     const count = await client.count(range);
@@ -250,6 +245,8 @@ export async function ls(input: Input, { client, caller }: Connection): Promise<
   const jobStates = new WeakMap<Entry, unknown>();
   const jobOf = (entry: Entry): object => ({ job_state: jobStates.get(entry) });
   const listed = { ...range, keysOnly: format === "raw", reverse: input.has("reverse") };
+  const jsonOf = (entry: Entry): object =>
+    entry.isFolder ? { prefix: keyJson(entry.keyBytes) } : { ...entryJson(entry), ...jobOf(entry) };
   const runs = listEntries(caller, listed, jobStates);
   const rows: string[][] = [];
   let left = max;
@@ -263,14 +260,10 @@ export async function ls(input: Input, { client, caller }: Connection): Promise<
     } else if (first?.large !== undefined && !input.has("omitLarge")) {
       await writeEntryJson(caller, first, {
         after: jobOf(first),
-        isStale: options.consistency === "stale",
+        isStale: range.consistency === "stale",
       });
     } else {
-      await write(
-        entries
-          .map((entry) => `${JSON.stringify({ ...entryJson(entry), ...jobOf(entry) })}\n`)
-          .join(""),
-      );
+      await write(entries.map((entry) => `${JSON.stringify(jsonOf(entry))}\n`).join(""));
     }
     left -= entries.length;
     if (left === 0) {
@@ -280,6 +273,44 @@ export async function ls(input: Input, { client, caller }: Connection): Promise<
   if (format === "table") {
     await printTable(["key", "value", "revision", "expires in"], rows);
   }
+}
+
+/** Shows the largest folders with a prefix, and the size of all its keys. */
+export async function du(input: Input, { client }: Connection): Promise<void> {
+  const max = input.count("limit", 100);
+  const { folders, ...all } = await client.sizes({
+    ...rangeOf(input),
+    delimiter: input.text("delimiter") ?? "/",
+  });
+  const shown = folders.sort((a, b) => b.sizeBytes - a.sizeBytes).slice(0, max);
+  const jsonOf = ({ count, sizeBytes }: Size): object => ({ count, size_bytes: sizeBytes });
+  const rowOf = (name: string, { count, sizeBytes }: Size): string[] => [
+    sizeText(sizeBytes),
+    String(count),
+    name,
+  ];
+  const prefixes = shown.map((each) => ({ ...keyJson(each.keyBytes), ...jsonOf(each) }));
+  const rows = [
+    ...shown.map((each) => rowOf(keyText(each.keyBytes), each)),
+    rowOf("(all keys)", all),
+  ];
+  await printList(input, { ...jsonOf(all), prefixes }, ["size", "keys", "folder"], rows);
+  if (shown.length < folders.length) {
+    note(`These are the largest of ${counted(folders.length, "folder")}. --limit shows more.`);
+  }
+}
+
+function rangeOf(input: Input): RangeOptions {
+  if (input.has("snapshot")) {
+    input.refuse(["stale", "maxStaleness"], "does not go with --snapshot");
+  }
+  return {
+    prefix: input.args[0] ?? "",
+    start: input.text("start"),
+    end: input.text("end"),
+    delimiter: input.text("delimiter"),
+    ...(input.has("snapshot") ? { consistency: "snapshot" } : readOptionsOf(input)),
+  };
 }
 
 function tableRowOf(entry: Entry): string[] {

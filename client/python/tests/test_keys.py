@@ -160,6 +160,24 @@ def test_a_list_and_a_deletion_have_all_pages(client, key):
     assert list(client.list(key)) == []
 
 
+def test_a_delimiter_gives_folders_and_their_sizes(client, key):
+    names = [key + name for name in ("a", "b/1", "b/2", "c", "\U0001f600/1", "\udcff/1")]
+    client.batch(Put(name, "xyz") for name in names)
+    wanted = [key + name for name in ("a", "b/", "c", "\U0001f600/", "\udcff/")]
+    for size in None, 2:
+        entries = list(client.list(key, delimiter="/", page_size=size))
+        assert [(it.key, it.is_folder) for it in entries] == [(it, it[-1] == "/") for it in wanted]
+    entries = client.list(key, delimiter="/", reverse=True, limit=3)
+    assert [entry.key for entry in entries] == wanted[:1:-1]
+    assert client.count(key, delimiter="/") == 5
+    each = len(key) + 3
+    sizes = client.sizes(key, delimiter="/")
+    assert (sizes.count, sizes.size) == (6, 6 * each + 17)
+    assert list(sizes.folders) == [wanted[1], *wanted[3:]]
+    assert sizes.folders[key + "b/"] == flotilla.Sizes(2, 2 * each + 6)
+    assert client.sizes(key, end=names[1]) == flotilla.Sizes(1, each + 1)
+
+
 @pytest.mark.parametrize("is_once", [False, True])
 def test_a_deletion_keeps_its_bounds(client, key, is_once):
     names = [f"{key}{number}" for number in range(7)]

@@ -1,6 +1,6 @@
 import { assert } from "../../../cluster/assert.ts";
 import type { ShardId } from "../../../cluster/types.ts";
-import type { RangeCount } from "../../../storage/commands/queries.ts";
+import type { FolderSize, RangeCount, RangeSizes } from "../../../storage/commands/queries.ts";
 import { snapshotExpired } from "../../routing/failures.ts";
 import type { Call } from "./call.ts";
 import type { Gatekeeper } from "./gatekeeper.ts";
@@ -15,11 +15,16 @@ export interface CountPage extends RangeCount {
 /** Number of keys and of stored bytes that all shards together read for one page. */
 const pageKeys = 131_072;
 const pageBytes = 64 * 1024 * 1024;
+/** Memory of the folders that all shards together return for one page; see `folderBytes`. */
+const pageFolderBytes = 1024 * 1024;
+
+/** The keys to count. With `sizesBy`, a delimiter that may be empty, the count has `sizes`. */
+type CountRange = ScanRange & { readonly sizesBy?: Uint8Array };
 
 /** Counts the first keys of a range. The shards send only numbers. */
 export async function countKeys(
   gatekeeper: Gatekeeper,
-  range: ScanRange,
+  range: CountRange,
   call: Call,
 ): Promise<CountPage> {
   const isEmpty = range.end !== null && Buffer.compare(range.start, range.end) >= 0;
@@ -33,7 +38,7 @@ export async function countKeys(
 /** Resolves to null if keys have moved meanwhile. */
 async function countOnRing(
   gatekeeper: Gatekeeper,
-  range: ScanRange,
+  range: CountRange,
   call: Call,
 ): Promise<RangeCount | null> {
   const { lastMove } = gatekeeper.map;
@@ -57,13 +62,18 @@ async function countOnRing(
       keysOnly: true,
       at: range.moment?.revision,
       since: range.pageStart?.positions.get(shard),
+      sizes: range.sizesBy && {
+        delimiter: range.sizesBy,
+        prefixBytes: range.prefix.length,
+        folderBytesMax: Math.ceil((share * pageFolderBytes) / shards.length),
+      },
     } as const;
     const value = await gatekeeper.queryShard(shard, query, range.consistency, call.step());
     call.saw({ shard, lastMove: gatekeeper.map.lastMove, value });
     range.pageStart?.saw(shard, value);
     assert(value.counted !== undefined, "a shard answers a count with a number");
     const reached = value.counted.next ?? next;
-    answers.set(shard, { count: value.counted.count, next: reached });
+    answers.set(shard, { ...value.counted, next: reached });
     page.next = isBeyond(reached) ? page.next : reached;
   };
   for (let open = shards; open.length > 0 && range.pageStart?.isOutdated !== true;) {
@@ -78,7 +88,20 @@ async function countOnRing(
     const passed = [...answers].filter(([, { count, next }]) => count > 0 && isBeyond(next));
     open = [...shards.filter((shard) => !answers.has(shard)), ...passed.map(([shard]) => shard)];
   }
-  return { count: [...answers.values()].reduce((sum, { count }) => sum + count, 0), ...page };
+  const count = [...answers.values()].reduce((sum, each) => sum + each.count, 0);
+  return { count, ...page, sizes: range.sizesBy && joinedSizes([...answers.values()]) };
+}
+
+function joinedSizes(answers: readonly RangeCount[]): RangeSizes {
+  const folders = new Map<string, FolderSize>();
+  for (const { name, count, bytes } of answers.flatMap(({ sizes }) => sizes?.folders ?? [])) {
+    const sum = folders.get(name) ?? { count: 0, bytes: 0 };
+    folders.set(name, { name, count: sum.count + count, bytes: sum.bytes + bytes });
+  }
+  return {
+    bytes: answers.reduce((sum, { sizes }) => sum + (sizes?.bytes ?? 0), 0),
+    folders: [...folders.values()].sort((a, b) => (a.name < b.name ? -1 : 1)),
+  };
 }
 
 /** Counts up to `limit` results of a list. Shards cannot do so: they share common prefixes. */

@@ -1,7 +1,9 @@
+import { hasFeature } from "../../../cluster/feature-level.ts";
 import type { Revision, ShardId } from "../../../cluster/types.ts";
 import type { IdempotencyKey } from "../../../storage/commands/commands.ts";
 import type { Query, QueryResultOf } from "../../../storage/commands/queries.ts";
 import { isRestoring } from "../../../storage/commands/restore-commands.ts";
+import { upgradeFirst } from "../../../storage/meta/meta-tables.ts";
 import { type ErrorCode, ServiceError } from "../../base/api/errors.ts";
 import { mayCreateLongKey, requireStored } from "./long-keys.ts";
 import type {
@@ -248,6 +250,17 @@ export class Keyspace {
     }
     const limit = Math.min(request.limit, this.limits.pageItemsMax);
     return this.page({ ...request, keysOnly: true }, call, (each) => countListed(each, limit));
+  }
+
+  /** Like `count`, with `sizes`. It counts all keys, also those in folders, and is never partial. */
+  async sizes(request: ScanRequest, call: Call): Promise<CountPage> {
+    await this.#gatekeeper.readiness.wait(call.context());
+    if (!hasFeature(this.#gatekeeper.map.featureLevel, "sizes")) {
+      throw new ServiceError("upgrade_pending", upgradeFirst);
+    }
+    const sizesBy = request.delimiter ?? new Uint8Array(0);
+    const range = { ...request, ...rangeOf(request.prefix, request.start, request.end), sizesBy };
+    return this.#pages.read(range, call, (each) => countKeys(this.#gatekeeper, each, call));
   }
 
   /** Returns the request with a moment: its own, or now. */

@@ -5,7 +5,10 @@ import { ServiceError } from "../../base/api/errors.ts";
 import type { Router } from "../../routing/router.ts";
 
 /** The part of the router that knows the cluster map. Throws `starting` while it has none. */
-export type ShardMap = Pick<Router, "shardOf" | "shardsOf" | "lastMove" | "pauseForMove">;
+export type ShardMap = Pick<
+  Router,
+  "shardOf" | "shardsOf" | "lastMove" | "pauseForMove" | "featureLevel"
+>;
 
 /** Returns the name that decides the shard of a command. Throws if its names are on several. */
 export function routingKeyOf(map: ShardMap, command: Command): Uint8Array {

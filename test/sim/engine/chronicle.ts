@@ -10,6 +10,8 @@ export interface Happened {
   readonly text: string;
   /** Null if the key is absent. */
   readonly content: string | null;
+  /** The size of the key and its value. Only a put with an event has it. */
+  readonly sizeBytes?: number | undefined;
   /** Null if there was no event, so that any revision is right. */
   readonly revision: number | null;
   /** The time at which the first replica applied it. */
@@ -66,6 +68,9 @@ export class Chronicle {
       });
       known.push({
         ...{ text: describeChange(event), content: record && contentOf(record), revision },
+        ...(record && {
+          sizeBytes: event.key.length + (record.large?.sizeBytes ?? record.value.length),
+        }),
         ...{ atMs, place, home, followsLoss: !fits(last, previous) },
         mayBeHidden: record !== null && record.ttlMs !== null,
       });

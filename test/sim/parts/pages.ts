@@ -12,6 +12,8 @@ interface SeenPage {
   readonly end: Uint8Array | null;
   /** Each key with its content and revision, or only their number. */
   readonly shown: readonly string[] | number;
+  /** The size of the keys and their values, if the page has it. */
+  readonly sizeBytes?: number | undefined;
   readonly isSnapshot: boolean;
 }
 
@@ -32,17 +34,22 @@ export function pages(stage: Stage): Part {
       consistency: { type: "linearizable" },
     };
     const counts = random.chance(0.25);
+    const method = random.pick(["count", "sizes"] as const);
     const fromMs = time.now;
     const ending = await stage.request(
       "keys",
       false,
       async ({ keyspace }, call): Promise<SeenPage> => {
         if (counts) {
-          const { count, next } = await keyspace.count({ ...request, reverse: false }, call);
+          const { count, sizes, next } = await keyspace[method](
+            { ...request, reverse: false },
+            call,
+          );
           return {
             start: request.start,
             end: next ?? request.end,
             shown: count,
+            sizeBytes: sizes?.bytes,
             isSnapshot: false,
           };
         }
@@ -107,10 +114,14 @@ function checkPage(stage: Stage, page: TimedPage): void {
       return typeof last?.content === "string" && !isLeftOut ? item : [];
     });
     // A count may leave overdue keys out, but need not.
-    const hidden = keys.filter(([, all]) => all.findLast(has)?.mayBeHidden).length;
+    const lasts = keys.map(([, all]) => all.findLast(has));
+    const hidden = lasts.filter((it) => it?.mayBeHidden);
+    const sizeOf = (some: typeof lasts) => some.reduce((sum, it) => sum + (it?.sizeBytes ?? 0), 0);
+    const lackedBytes = sizeOf(lasts) - (page.sizeBytes ?? sizeOf(lasts));
+    const isWithin = (lacked: number, most: number): boolean => lacked >= 0 && lacked <= most;
     const isEqual =
       typeof shown === "number"
-        ? shown <= state.length && shown >= state.length - hidden
+        ? isWithin(state.length - shown, hidden.length) && isWithin(lackedBytes, sizeOf(hidden))
         : state.sort().join() === shown.toSorted().join();
     const parts = isEqual ? changes.filter(({ home }) => home !== undefined) : [];
     const begun = new Set(parts.filter(has).map(idOf));
@@ -120,4 +131,5 @@ function checkPage(stage: Stage, page: TimedPage): void {
     return `no moment from ${fromMs} to ${untilMs} has ${String(shown)} from "${text(start)}" on`;
   });
   stage.count("checked", page.isSnapshot ? "pages as snapshots" : "pages");
+  stage.count("checked", "pages of sizes", Number(page.sizeBytes !== undefined));
 }

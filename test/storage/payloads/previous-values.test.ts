@@ -87,6 +87,25 @@ test("a put and a deletion read the old value only for those who ask", async () 
   assert.equal(shard.machine.digest, await recomputeDigest(shard.machine));
 });
 
+test("a sum of sizes reads neither present nor old values, unless a stub has no head", async () => {
+  const { reads, shard, write, changeStubs } = await open();
+  await write(make.put("j", a));
+  await write(make.put("k", b));
+  const { revision } = shard.machine;
+  await write(make.put("k", c + c));
+  await write(make.delete("j"));
+  const sum = async (at?: Revision) => {
+    const range = { start: bytes(""), end: null, limit: 100, bytesMax: 1e6, keysOnly: true };
+    const sizes = { delimiter: bytes(""), prefixBytes: 0, folderBytesMax: 1 };
+    const page = await shard.machine.query({ type: "scan", ...range, mode: "count", sizes, at });
+    return page.type === "scan" && page.counted?.sizes?.bytes;
+  };
+  assert.deepEqual([await sum(), await sum(revision)], [6001, 6002]);
+  assert.deepEqual(reads, { now: 0, ahead: 0 });
+  await changeStubs((stub) => ({ ...stub, restCrc: undefined }));
+  assert.deepEqual([await sum(), reads.ahead], [6001, 1]);
+});
+
 test("old values are read ahead again while a watch asks for them", async () => {
   const { reads, shard, write, watched } = await open();
   await write(make.put("k", a));

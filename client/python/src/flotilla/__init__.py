@@ -24,7 +24,7 @@ from ._core.operations import (
     TxnResult,
 )
 from ._core.queues import JobInfo, QueueCounts
-from ._core.values import Entry, Event, Holder, Incremented, Written
+from ._core.values import Entry, Event, Holder, Incremented, Sizes, Written
 
 __all__ = [
     "Append",
@@ -56,6 +56,7 @@ __all__ = [
     "Put",
     "QueueCounts",
     "QueueEmptyError",
+    "Sizes",
     "Touch",
     "TxnResult",
     "Written",

@@ -315,6 +315,7 @@ class Client:
     delete_group = _change(keys.delete_group)
     list = _iterator(keys.scan)
     count = _call(keys.count)
+    sizes = _call(keys.sizes)
     delete_prefix = _change(prefixes.delete_prefix)
     batch = _change(multi_key.batch)
     txn = _change(multi_key.txn)

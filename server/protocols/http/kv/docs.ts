@@ -83,6 +83,8 @@ const failures = {
 };
 const changed = { revision: revisionSchema, version: versionSchema, created: Type.Boolean() };
 
+const counted = { count: Type.Optional(Type.Integer()), size_bytes: Type.Optional(Type.Integer()) };
+
 const updateSchema = Type.Object({
   ...Type.Partial(Type.Object(changed)).properties,
   value: Type.Optional(Type.String()),
@@ -208,8 +210,8 @@ function scanDocs(read: ReturnType<typeof getForm>, range: ReturnType<typeof sca
         content: {
           "application/json": Type.Object({
             items: Type.Array(liveRecordSchema),
-            prefixes: Type.Optional(Type.Array(Type.Object(keySchema))),
-            count: Type.Optional(Type.Integer()),
+            prefixes: Type.Optional(Type.Array(Type.Object({ ...keySchema, ...counted }))),
+            ...counted,
             more: Type.Boolean(),
             missing_shards: Type.Optional(Type.Array(Type.Integer())),
             lost_ranges: Type.Optional(

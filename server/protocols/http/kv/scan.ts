@@ -1,7 +1,7 @@
 import { Readable } from "node:stream";
 import type { FastifyReply, FastifyRequest } from "fastify";
 import { problemOf } from "../forms/problem.ts";
-import { itemBytes, metadataBytes } from "../../../../storage/commands/queries.ts";
+import { itemBytes, metadataBytes, type RangeSizes } from "../../../../storage/commands/queries.ts";
 import { itemText, jsonKey } from "../forms/json-values.ts";
 import {
   checkedRange,
@@ -84,6 +84,9 @@ export function scanForm(kit: RouteKit) {
     count: switchParameter(
       "Answer with `count` in place of the keys and prefixes. Add up the pages. `limit` makes them shorter.",
     ),
+    sizes: switchParameter(
+      "Count all keys, and add `size_bytes`: the size of the keys and their values. With `delimiter`, `prefixes` has both numbers for each folder. A folder can continue on the next page.",
+    ),
     partial: switchParameter(
       "Leave out the shards that cannot be read, and name them in `missing_shards`. It also names a shard whose locked keys are left out. Damaged keys are left out, too, and named in `lost_ranges`.",
     ),
@@ -108,10 +111,14 @@ type ScanForm = ReturnType<ReturnType<typeof scanForm>["parse"]>;
  */
 export async function scan(
   kit: RouteKit,
-  form: ScanForm,
+  given: ScanForm,
   request: FastifyRequest,
   reply: FastifyReply,
 ): Promise<void> {
+  const form = given.sizes ? { ...given, count: true } : given;
+  if (form.sizes && form.partial) {
+    throw new ServiceError("bad_request", "sizes cannot be partial");
+  }
   const wantsLines = request.headers.accept?.includes("application/x-ndjson") === true;
   if (form.count && wantsLines) {
     throw new ServiceError("bad_request", "count needs pages of JSON");
@@ -120,9 +127,13 @@ export async function scan(
   const call = callOf(request, form.timeout);
   const range = await rangeOfForm(kit, form, request, { call, limit, wantsLines });
   if (form.count) {
-    const { count, next, listing } = await kit.keyspace.count(range, call);
+    const { count, sizes, next, listing } = await kit.keyspace[form.sizes ? "sizes" : "count"](
+      range,
+      call,
+    );
     const { rest, links } = endOfPage(kit, request, range, next, listing);
-    sendJson(reply, request.exchange, 200, { items: [], count, ...rest }, links);
+    const more = form.sizes && jsonSizes(sizes, form.delimiter !== null);
+    sendJson(reply, request.exchange, 200, { items: [], count, ...more, ...rest }, links);
     return;
   }
   if (wantsLines) {
@@ -145,6 +156,16 @@ export async function scan(
   await runWork(body.pendingBytes, () =>
     sendJsonBytes(reply, request.exchange, 200, body.end(others), links),
   );
+}
+
+/** An empty range has no `sizes`. */
+function jsonSizes(sizes: RangeSizes | undefined, hasFolders: boolean): object {
+  const prefixes = (sizes?.folders ?? []).map(({ name, count, bytes }) => ({
+    ...jsonKey(Buffer.from(name, "latin1")),
+    count,
+    size_bytes: bytes,
+  }));
+  return { size_bytes: sizes?.bytes ?? 0, ...(hasFolders && { prefixes }) };
 }
 
 /** Reserves memory for a page with so many bytes of keys and values, and of metadata. */

@@ -11,12 +11,14 @@ from .pages import Pages
 from .steps import Emit, Flow, Plan
 from .values import (
     Consistency,
+    Document,
     Duration,
     Entry,
     Fence,
     Incremented,
     Key,
     ListConsistency,
+    Sizes,
     Ttl,
     Value,
     Written,
@@ -233,6 +235,7 @@ def scan(
     *,
     start: str | None = None,
     end: str | None = None,
+    delimiter: str | None = None,
     keys_only: bool = False,
     reverse: bool = False,
     limit: int | None = None,
@@ -243,17 +246,15 @@ def scan(
     """Yields entries in byte order, from `start` to before `end`, and at most `limit` of them.
 
     `timeout` is for each page. With `consistency="snapshot"`, all pages show one moment, and a slow
-    loop may raise the code `snapshot_expired`.
+    loop may raise the code `snapshot_expired`. With a `delimiter`, the keys of each folder below
+    the prefix are one entry with `is_folder`.
     """
     if limit is not None and (not isinstance(limit, int) or limit < 1):
         raise ValueError("the limit must be a whole number of at least 1")
     query = {
-        "prefix": prefix or None,
-        "start": start,
-        "end": end,
+        **_range_query(prefix, start, end, delimiter, consistency),
         "keys_only": "true" if keys_only else None,
         "reverse": "true" if reverse else None,
-        "consistency": consistency_text(consistency, ListConsistency),
     }
     pages = Pages(cluster, query, page_size, timeout, limit)
     while pages.has_more:
@@ -268,22 +269,50 @@ def count(
     *,
     start: str | None = None,
     end: str | None = None,
+    delimiter: str | None = None,
     consistency: ListConsistency | None = None,
     timeout: Duration | None = None,
 ) -> Plan[int]:
-    """Returns the number of keys that `list` would yield. `timeout` is for each request."""
-    query: dict[str, str | int | None] = {
-        "prefix": prefix or None,
-        "start": start,
-        "end": end,
-        "count": "true",
-        "consistency": consistency_text(consistency, ListConsistency),
-    }
-    total = 0
+    """Returns the number of entries that `list` would yield. `timeout` is for each request."""
+    query = _range_query(prefix, start, end, delimiter, consistency)
+    return (yield from _add_up(cluster, query, timeout)).count
+
+
+def sizes(
+    cluster: Cluster,
+    prefix: str = "",
+    *,
+    start: str | None = None,
+    end: str | None = None,
+    delimiter: str | None = None,
+    consistency: ListConsistency | None = None,
+    timeout: Duration | None = None,
+) -> Plan[Sizes]:
+    """Adds up the sizes of keys and values, also for each folder if there is a `delimiter`."""
+    query = _range_query(prefix, start, end, delimiter, consistency)
+    return (yield from _add_up(cluster, {**query, "sizes": "true"}, timeout))
+
+
+def _range_query(
+    prefix: str, start: str | None, end: str | None, delimiter: str | None, consistency: str | None
+) -> dict[str, str | None]:
+    level = consistency_text(consistency, ListConsistency)
+    bounds = {"prefix": prefix or None, "start": start, "end": end}
+    return {**bounds, "delimiter": delimiter, "consistency": level}
+
+
+def _add_up(cluster: Cluster, given: Document, timeout: Duration | None) -> Plan[Sizes]:
+    query = {**given, "count": "true"}
+    total = Sizes()
     while True:
         request = Request("GET", "/v1/kv", query, members=("count",))
         page = (yield from call(cluster, request, timeout)).json()
-        total += int(page["count"])
+        parts = [
+            (total.folders.setdefault(key_of(it), Sizes()), it) for it in page.get("prefixes", ())
+        ]
+        for whole, part in (total, page), *parts:
+            whole.count += part["count"]
+            whole.size += part.get("size_bytes", 0)
         if not page["more"]:
             return total
         query["cursor"] = page["next_cursor"]

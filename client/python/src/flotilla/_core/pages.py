@@ -6,7 +6,7 @@ from .calls import Cluster, Request, call
 from .errors import FlotillaError, NotDoneError, retry_seconds
 from .runtime import rng
 from .steps import Plan, Sleep, T
-from .values import Document, Duration
+from .values import Document, Duration, key_bytes, key_of
 
 #: The usual page, and the largest one that nodes allow by default.
 _USUAL_PAGE = 100
@@ -84,7 +84,12 @@ class Pages:
         if self._may_be_long:
             fitting = (size or _USUAL_PAGE) * _LONG_PAGE_BYTES // len(answer.body)
             self._size = min(fitting, _LONG_PAGE) if fitting > _USUAL_PAGE else None
-        items = list(page["items"][: self._left])
+        items = list(page["items"])
+        if folders := page.get("prefixes"):
+            items += [{**each, "is_folder": True} for each in folders]
+            is_reverse = bool(self._query.get("reverse"))
+            items.sort(key=lambda item: key_bytes(key_of(item)), reverse=is_reverse)
+        items = items[: self._left]
         if self._left is not None:
             self._left -= len(items)
         self.has_more = page["more"] and self._left != 0

@@ -52,6 +52,8 @@ class Entry:
     #: In hexadecimal. Only large values have it.
     sha256: str | None
     _value: bytes | None = field(repr=False)
+    #: True for a folder in a list with a `delimiter`. It has a key, but no value and no revision.
+    is_folder: bool = False
 
     @property
     def value(self) -> bytes:
@@ -69,6 +71,16 @@ class Entry:
     def json(self, **options: Any) -> Any:
         """Parses the value, with the options of `json.loads`. Raises if that loses something."""
         return json_values.parse(self.value, options)
+
+
+@dataclass
+class Sizes:
+    """A number of keys, and the size of these keys and their values in bytes."""
+
+    count: int = 0
+    size: int = 0
+    #: The part of each folder, in the order of their keys.
+    folders: dict[str, "Sizes"] = field(default_factory=dict)
 
 
 @dataclass(frozen=True)
@@ -226,6 +238,8 @@ def written_of(document: Document) -> Written:
 
 
 def entry_of(key: str, record: Document) -> Entry:
+    if "is_folder" in record:
+        return Entry(key, 0, 0, 0, "", None, None, None, None, is_folder=True)
     value, large = value_of(record), record.get("large") or {}
     expires_ms = record.get("expires_in_ms", record.get("ttl_ms"))
     return Entry(

@@ -1,10 +1,10 @@
 import { html, nothing, svg } from "lit-html";
 import { repeat } from "lit-html/directives/repeat.js";
-import { formatMs, plural } from "../format.js";
+import { formatBytes, formatMs, plural } from "../format.js";
 import { sentenceView } from "../widgets.js";
 import { arrayOf, bytesOf, decode, folderOf, nameText, nameView } from "./names.js";
 import { addressOf, currentPlace, grantedPrefixes, mayUse, prefixOf, top } from "./place.js";
-import { entryOf, readPage, reasonOf } from "./store.js";
+import { entryOf, readPage, readSizes, reasonOf } from "./store.js";
 
 /**
  * @import { Bytes } from "./names.js"
@@ -12,7 +12,7 @@ import { entryOf, readPage, reasonOf } from "./store.js";
  * @import { Entry } from "./store.js"
  *
  * @typedef {{ namespace: string, prefix: Bytes, entries: Entry[], cursor: string | null,
- *   complaint: string, isReading: boolean, gone: Set<Bytes> }} List
+ *   complaint: string, isReading: boolean, gone: Set<Bytes>, sizeText?: string }} List
  */
 
 /** Number of entries from which only the filter leads to more. */
@@ -122,6 +122,7 @@ export function folderView(place, redraw) {
         @input=${(/** @type {Event} */ event) => type(event, redraw)}
       />
       <button type="button" class="quiet" @click=${refresh}>Refresh</button>
+      ${mayList && namespace === "" ? html`<button type="button" class="quiet" aria-disabled=${isReading} @click=${() => read(shown, redraw, addSizes)}>Sizes</button>` : nothing}
     </form>
     ${
       entries.length === 0
@@ -152,7 +153,7 @@ export function folderView(place, redraw) {
  * @param {Entry} entry
  * @param {Place} place
  */
-function entryView({ kind, key, expiresAt }, place) {
+function entryView({ kind, key, expiresAt, sizeBytes }, place) {
   const { namespace, folder } = place;
   const target = {
     key: { ...place, key, isNew: false },
@@ -160,7 +161,8 @@ function entryView({ kind, key, expiresAt }, place) {
     prefix: { ...top, namespace, folder, filter: key.slice(folder.length) },
   }[kind];
   const isOwn = key === folder;
-  const note = isOwn ? "has the name of this folder" : expiryOf(expiresAt);
+  const detail = sizeBytes === undefined ? expiryOf(expiresAt) : formatBytes(sizeBytes);
+  const note = isOwn ? "has the name of this folder" : detail;
   const isOpen = kind === "key" && key === place.key;
   return html`<li>
     <a class="is-${kind}" href=${addressOf(target)} aria-current=${isOpen ? "true" : nothing}>
@@ -186,9 +188,12 @@ function expiryOf(expiresAt) {
  * @param {List} shown
  * @param {Place} place
  */
-function summaryOf({ entries, cursor, complaint, isReading }, { folder, filter }) {
+function summaryOf({ entries, cursor, complaint, isReading, sizeText }, { folder, filter }) {
   if (isReading || complaint !== "") {
     return isReading ? "Asking the node …" : "";
+  }
+  if (sizeText !== undefined) {
+    return sizeText;
   }
   if (entries.length === 0) {
     const empty = folder === "" ? "There are no keys yet." : "There are no keys in this folder.";
@@ -259,24 +264,41 @@ function submit(event, redraw) {
 }
 
 /**
- * Reads the next page of a list.
+ * Reads the next page of a list, or what `add` reads.
  *
  * @param {List} target
  * @param {() => void} redraw
  */
-async function read(target, redraw) {
+async function read(target, redraw, add = addPage) {
   if (target.isReading) {
     return;
   }
   Object.assign(target, { isReading: true, complaint: "" });
   redraw();
   try {
-    const page = await readPage(target.namespace, target.prefix, target.cursor);
-    target.entries.push(...page.entries);
-    target.cursor = page.cursor;
+    await add(target);
   } catch (error) {
     target.complaint = `The keys could not be listed. ${reasonOf(error)}`;
   }
   target.isReading = false;
   redraw();
+}
+
+/** @param {List} target */
+async function addPage(target) {
+  const page = await readPage(target.namespace, target.prefix, target.cursor);
+  target.entries.push(...page.entries);
+  target.cursor = page.cursor;
+}
+
+/**
+ * Replaces the entries of a list by its largest folders.
+ *
+ * @param {List} target
+ */
+async function addSizes(target) {
+  const { count, bytes, entries } = await readSizes(target.prefix, () => list === target);
+  const part = entries.length > entriesMax ? `. These are the ${entriesMax} largest folders.` : "";
+  const sizeText = `${formatBytes(bytes)} in ${plural(count, "key")}${part}`;
+  Object.assign(target, { entries: entries.slice(0, entriesMax), cursor: null, sizeText });
 }

@@ -9,7 +9,9 @@ import { percent } from "./place.js";
  * @typedef {KeyName & { revision: string, version: string, value?: string, encoding?: string,
  *   expires_in_ms?: number | null, job_state?: { delay_ms?: number } }} Item
  * @typedef {{ items: Item[], prefixes: KeyName[], next_cursor?: string }} Page
- * @typedef {{ kind: "folder" | "key" | "prefix", key: Bytes, expiresAt: number | null }} Entry
+ * @typedef {{ kind: "folder" | "key" | "prefix", key: Bytes, expiresAt: number | null,
+ *   sizeBytes?: number }} Entry
+ * @typedef {{ count: number, size_bytes: number }} Size
  */
 
 /**
@@ -39,6 +41,34 @@ export async function readPage(namespace, prefix, cursor) {
   ];
   entries.sort((a, b) => (a.key < b.key ? -1 : 1));
   return { entries, cursor: page.next_cursor ?? null };
+}
+
+/**
+ * Adds up the sizes of the native keys with a prefix. Its folders come with the largest one first.
+ *
+ * @param {Bytes} prefix
+ * @param {() => boolean} isWanted returns false to end early, with a wrong sum
+ */
+export async function readSizes(prefix, isWanted) {
+  /** @type {Map<Bytes, number>} */
+  const folders = new Map();
+  const total = { count: 0, bytes: 0 };
+  for (let rest = "", isDone = false; !isDone && isWanted();) {
+    /** @type {Size & { prefixes: (KeyName & Size)[], next_cursor?: string }} */
+    const page = await getJson(`/v1/kv?sizes=1&delimiter=/&prefix=${percent(prefix)}${rest}`);
+    for (const each of page.prefixes) {
+      folders.set(keyOf(each), (folders.get(keyOf(each)) ?? 0) + each.size_bytes);
+    }
+    total.count += page.count;
+    total.bytes += page.size_bytes;
+    rest = `&cursor=${page.next_cursor}`;
+    isDone = page.next_cursor === undefined;
+  }
+  const entries = [...folders].map(([key, sizeBytes]) => ({
+    ...entryOf("folder", key),
+    sizeBytes,
+  }));
+  return { ...total, entries: entries.sort((a, b) => b.sizeBytes - a.sizeBytes) };
 }
 
 /**
