@@ -122,6 +122,8 @@ export const ruleChanges = {
   reused_addresses: 8,
   /** No log entry has a time. Deadlines have rows in the order of their keys, and checkpoints. */
   stamped_time: 9,
+  /** The meta shard has up to 1,000 users and 100 roles, and one row has all their names. */
+  many_tenants: 9,
 } as const;
 
 /** Name of a change in `ruleChanges`. */

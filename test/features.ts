@@ -52,7 +52,10 @@ export const features: Readonly<Record<string, Feature>> = {
     pattern: /backup|restore|archive|standby|closed|drill/,
     gate: ["e2e/closed", "e2e/continuous-backup", "e2e/restore"],
   },
-  access: { pattern: /^security\/|access|audit|token|tls|certificate/, gate: ["e2e/access"] },
+  access: {
+    pattern: /^security\/|access|audit|token|tls|certificate|tenants/,
+    gate: ["e2e/access", "e2e/tenants"],
+  },
   command: {
     pattern: /command|^diagnosis\/|transfer|advice|agreement/,
     gate: ["client/command", "client/agreement/agreement", "sim/commands/commands"],

@@ -280,7 +280,7 @@ function newestBackups({ last, verified }: BackupStatus) {
   return new Map([last, verified].filter((each) => each !== null).map((each) => [each.kind, each]));
 }
 
-/** Declares the metrics by user. A cluster has at most 1,000 users, and deleted ones disappear. */
+/** Declares the metrics by user. The number of users is limited, and deleted ones disappear. */
 export function declareUsage(
   declare: MetricDeclarations<{ readonly parts: { readonly usage: Usage } }>,
 ) {

@@ -1,3 +1,6 @@
+import { type FeatureLevel, predates } from "../../cluster/feature-level.ts";
+import { Members } from "./members.ts";
+
 /**
  * A permission that a role gives for the keys that begin with a prefix:
  *
@@ -86,17 +89,26 @@ export interface AccessState {
    * administrator, and stays true.
    */
   readonly isOn: boolean;
-  readonly users: ReadonlyMap<string, User>;
+  readonly users: Members<User>;
   /** All roles except the built-in `adminRole`. */
-  readonly roles: ReadonlyMap<string, AccessRole>;
+  readonly roles: Members<AccessRole>;
+  /** The names of the users with the permission `admin`. */
+  readonly administrators: ReadonlySet<string>;
+  /** The roles that are in use, each with the number of its users. */
+  readonly holders: Members<{ readonly name: string; readonly count: number }>;
+  /** Size of all users and roles in their binary form. */
+  readonly bytes: number;
 }
 
 /** The state of a cluster whose users and roles were never changed. */
 export const openAccess: AccessState = {
   epoch: 0,
   isOn: false,
-  users: new Map(),
-  roles: new Map(),
+  users: Members.of([]),
+  roles: Members.of([]),
+  administrators: new Set(),
+  holders: Members.of([]),
+  bytes: 0,
 };
 
 /** A change of users or roles. */
@@ -195,8 +207,10 @@ export const accessRefusals = [
 
 /** Limits of the state. They must be equal on every replica. */
 export const accessLimits = {
-  users: 1000,
-  roles: 100,
+  users: 10_000,
+  roles: 10_000,
+  /** Size of all users and roles. A restore sends them in one request, and in one log entry. */
+  bytes: 4 * 1024 * 1024,
   rolesOfUser: 16,
   tokensOfUser: 2,
   grantsOfRole: 32,
@@ -208,3 +222,13 @@ export const accessLimits = {
   /** Size of all names and values of the claims of one login rule. */
   loginBytes: 512,
 } as const;
+
+/** The limits of all users and roles together. */
+export type AccessTotals = Readonly<Record<"users" | "roles" | "bytes", number>>;
+
+/** Returns those limits at a feature level. The earlier ones allowed less than today's size. */
+export function accessTotalsAt(level: FeatureLevel): AccessTotals {
+  return predates(level, "many_tenants")
+    ? { users: 1000, roles: 100, bytes: Infinity }
+    : accessLimits;
+}

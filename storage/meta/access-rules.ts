@@ -6,15 +6,19 @@ import {
   accessLimits,
   type AccessRefusal,
   type AccessState,
+  type AccessTotals,
   adminRole,
   type Grant,
   type AccessRole,
   type LoginRule,
+  openAccess,
   type Token,
   type User,
   type UserLimit,
 } from "../access/access.ts";
+import { Members } from "../access/members.ts";
 import type { RestoredAccess } from "../commands/restore-commands.ts";
+import { withMembers } from "./access-summary.ts";
 
 /** Result of `changeAccess`: the changed state, or the reason why the change was refused. */
 export type ChangedAccess =
@@ -32,6 +36,7 @@ export type ChangedAccess =
 export function changeAccess(
   state: AccessState,
   { change, by, atMs }: Pick<AccessCommand, "change" | "by" | "atMs">,
+  totals: AccessTotals = accessLimits,
 ): ChangedAccess {
   const next = makeChange(state, change, atMs);
   if (next.type === "changed" && next.state === state) {
@@ -46,7 +51,12 @@ export function changeAccess(
   if (next.type === "refused") {
     return next;
   }
-  const isAdministered = hasAdministrator(next.state, atMs);
+  const after = withMembers(state, next.state);
+  const excess = excessOf(state, after, totals);
+  if (excess !== null) {
+    return refused("limit", `a cluster has at most ${excess}`);
+  }
+  const isAdministered = hasAdministrator(after, atMs);
   if (state.isOn && hasAdministrator(state, atMs) && !isAdministered) {
     return refused(
       "last_administrator",
@@ -54,7 +64,24 @@ export function changeAccess(
     );
   }
   const epoch = state.epoch + 1;
-  return { ...next, state: { ...next.state, epoch, isOn: state.isOn || isAdministered } };
+  return { ...next, state: { ...after, epoch, isOn: state.isOn || isAdministered } };
+}
+
+/** Returns the limit beyond which a state has grown, such as "100 roles", or null. */
+export function excessOf(
+  before: AccessState,
+  after: AccessState,
+  totals: AccessTotals,
+): string | null {
+  const kind = (["users", "roles"] as const).find(
+    (each) => after[each].size > Math.max(before[each].size, totals[each]),
+  );
+  if (kind !== undefined) {
+    return `${totals[kind]} ${kind}`;
+  }
+  return after.bytes > Math.max(before.bytes, totals.bytes)
+    ? `${totals.bytes} bytes of users and roles`
+    : null;
 }
 
 /**
@@ -62,31 +89,28 @@ export function changeAccess(
  * are, so the operator of the restore keeps its rights.
  */
 export function withRestored(state: AccessState, restored: RestoredAccess): AccessState {
-  const named = <T extends User | AccessRole>(all: readonly T[], present: ReadonlyMap<string, T>) =>
-    new Map([...all.map((each) => [each.name, each] as const), ...present]);
   // New tokens and login rules take their ids from the epoch.
   const epoch = restored.users
     .flatMap(({ tokens, logins = [] }) => [...tokens, ...logins])
     .reduce((highest, { id }) => Math.max(highest, id), state.epoch);
+  const users = Members.of([...restored.users, ...state.users.values()]);
+  const roles = Members.of([...restored.roles, ...state.roles.values()]);
   return {
+    ...withMembers(state, { users, roles }),
     epoch: epoch + 1,
     isOn: state.isOn || restored.isOn,
-    users: named(restored.users, state.users),
-    roles: named(restored.roles, state.roles),
   };
 }
 
 /** Returns a state with the same epoch, in which access control is off and knows nobody. */
 export function withoutUsers({ epoch }: AccessState): AccessState {
-  return { epoch, isOn: false, users: new Map(), roles: new Map() };
+  return { ...openAccess, epoch };
 }
 
 function mayChange(state: AccessState, by: AccessAuthor, atMs: number): boolean {
   switch (by.kind) {
-    case "user": {
-      const user = state.users.get(by.name);
-      return user !== undefined && isAdministrator(state, user);
-    }
+    case "user":
+      return state.administrators.has(by.name);
     case "open":
       return !state.isOn;
     case "bootstrap":
@@ -117,25 +141,20 @@ export function isValidAt({ expiresAtMs }: Pick<Token, "expiresAtMs">, atMs: num
 
 /** Returns whether some user with the permission `admin` has a valid token. */
 export function hasAdministrator(state: AccessState, atMs: number): boolean {
-  return [...state.users.values()].some(
-    (user) => user.tokens.some((token) => isValidAt(token, atMs)) && isAdministrator(state, user),
+  return [...state.administrators].some((name) =>
+    state.users.get(name)?.tokens.some((token) => isValidAt(token, atMs)),
   );
 }
 
-function isAdministrator(state: AccessState, { roles }: User): boolean {
-  return roles.some((role) =>
-    grantsOf(state, role)?.some(({ permissions }) => permissions.includes("admin")),
-  );
-}
-
+/** Returns a state in which only `users` and `roles` have changed; see `withMembers`. */
 function makeChange(state: AccessState, change: AccessChange, atMs: number): ChangedAccess {
   switch (change.type) {
     case "put_user":
       return putUser(state, change.name, [...new Set(change.roles)]);
-    case "delete_user": {
-      const users = new Map(state.users);
-      return users.delete(change.name) ? changed({ ...state, users }) : noUser(change.name);
-    }
+    case "delete_user":
+      return state.users.has(change.name)
+        ? changed({ ...state, users: state.users.with([], [change.name]) })
+        : noUser(change.name);
     case "create_token":
       return createToken(state, change, atMs);
     case "delete_token": {
@@ -199,8 +218,7 @@ export function objectionToRestored({ users, roles }: RestoredAccess): string | 
 }
 
 function putUser(state: AccessState, name: string, roles: readonly string[]): ChangedAccess {
-  const { users } = state;
-  const known = users.get(name);
+  const known = state.users.get(name);
   const missing = roles.find((role) => grantsOf(state, role) === null);
   if (!isName(name)) {
     return refused("invalid", nameRule);
@@ -210,9 +228,6 @@ function putUser(state: AccessState, name: string, roles: readonly string[]): Ch
   }
   if (roles.length > accessLimits.rolesOfUser) {
     return refused("limit", `a user has at most ${accessLimits.rolesOfUser} roles`);
-  }
-  if (known === undefined && users.size >= accessLimits.users) {
-    return refused("limit", `a cluster has at most ${accessLimits.users} users`);
   }
   const user = { ...known, name, roles, tokens: known?.tokens ?? [] };
   return changed(withUser(state, user), known === undefined);
@@ -280,9 +295,9 @@ function addLogin(state: AccessState, user: User, asked: Omit<LoginRule, "id">):
     .toSorted(([one], [other]) => (one < other ? -1 : 1))
     .map(([, claim]) => claim);
   const key = claims.map(claimKey).join();
-  const all = [...state.users.values()].flatMap(({ name, logins = [] }) =>
-    logins.map((rule) => ({ name, rule })),
-  );
+  const all = state.users
+    .values()
+    .flatMap(({ name, logins = [] }) => logins.map((rule) => ({ name, rule })));
   const same = all.find(
     ({ rule }) => rule.issuer === issuer && rule.claims.map(claimKey).join() === key,
   );
@@ -336,10 +351,7 @@ function putRole(state: AccessState, role: AccessRole): ChangedAccess {
   if (objection !== null) {
     return refused("invalid", objection);
   }
-  if (isNew && state.roles.size >= accessLimits.roles) {
-    return refused("limit", `a cluster has at most ${accessLimits.roles} roles`);
-  }
-  return changed({ ...state, roles: new Map(state.roles).set(role.name, role) }, isNew);
+  return changed({ ...state, roles: state.roles.with([role]) }, isNew);
 }
 
 function objectionToRole({ name, grants }: AccessRole): string | null {
@@ -366,16 +378,16 @@ function objectionToRole({ name, grants }: AccessRole): string | null {
 }
 
 function deleteRole(state: AccessState, name: string): ChangedAccess {
-  const holder = [...state.users.values()].find((user) => user.roles.includes(name));
+  const users = state.holders.has(name) ? state.users.values() : [];
+  const holder = users.find((user) => user.roles.includes(name));
   if (name === adminRole) {
     return refused("invalid", `the role ${adminRole} cannot be deleted`);
   }
   if (holder !== undefined) {
     return refused("role_in_use", `user ${holder.name} has the role ${name}`);
   }
-  const roles = new Map(state.roles);
-  return roles.delete(name)
-    ? changed({ ...state, roles })
+  return state.roles.has(name)
+    ? changed({ ...state, roles: state.roles.with([], [name]) })
     : refused("no_such_role", `there is no role ${JSON.stringify(name)}`);
 }
 
@@ -386,7 +398,7 @@ function isName(name: string): boolean {
 }
 
 function withUser(state: AccessState, user: User): AccessState {
-  return { ...state, users: new Map(state.users).set(user.name, user) };
+  return { ...state, users: state.users.with([user]) };
 }
 
 function noUser(name: string): ChangedAccess {

@@ -1,7 +1,9 @@
+import { type FeatureLevel, predates } from "../../cluster/feature-level.ts";
 import {
   type AccessCommand,
   type AccessOutcome,
   type AccessState,
+  accessTotalsAt,
   hasSettings,
   openAccess,
   type AccessRole,
@@ -13,8 +15,11 @@ import {
   userField,
   wholeUserField,
 } from "../access/access-codec.ts";
+import { Members } from "../access/members.ts";
 import { bool, Field, list, struct, text, uint, versioned } from "../codec/fields.ts";
+import { AccessNames } from "./access-names.ts";
 import { changeAccess, withoutUsers, withRestored } from "./access-rules.ts";
+import { withMembers } from "./access-summary.ts";
 import type { RestoredAccess } from "../commands/restore-commands.ts";
 import { ByteReader, CodecError, type ByteWriter } from "../codec/wire-codec.ts";
 import type { StateStore } from "../state/state-store.ts";
@@ -27,16 +32,20 @@ const settingsVersion = 2;
 const answersMax = 32;
 
 /**
- * The users and roles in the meta shard. Each user and each role has a row. One row has the epoch,
- * all names and the answers to the latest changes.
+ * The users and roles in the meta shard. Each user and each role has a row. The head is a row with
+ * the epoch and the answers to the latest changes. It also has all names, until the first change
+ * with `many_tenants` moves them to `AccessNames`.
  */
 export class AccessTable {
   readonly #rows: StateStore;
+  readonly #level: () => FeatureLevel;
   #state: AccessState = openAccess;
+  #hasNamesInHead = false;
   /** The answers to the latest changes, oldest first, with the ids of their commands. */
   #answers: readonly { id: string; outcome: AccessOutcome }[] = [];
 
-  constructor(rows: StateStore) {
+  constructor(rows: StateStore, level: () => FeatureLevel) {
+    this.#level = level;
     this.#rows = rows;
     this.reload();
   }
@@ -52,12 +61,14 @@ export class AccessTable {
     this.#state =
       head === null
         ? openAccess
-        : {
-            epoch: head.epoch,
-            isOn: head.isOn,
-            users: this.#named(stateTable.users, head.users, readUser),
-            roles: this.#named(stateTable.roles, head.roles, roleRowField.read),
-          };
+        : withMembers(
+            { ...openAccess, epoch: head.epoch, isOn: head.isOn },
+            {
+              users: this.#named(stateTable.users, head.users, readUser),
+              roles: this.#named(stateTable.roles, head.roles, roleRowField.read),
+            },
+          );
+    this.#hasNamesInHead = head !== null && head.users.length + head.roles.length > 0;
     this.#answers = head?.answers ?? [];
   }
 
@@ -72,7 +83,7 @@ export class AccessTable {
       return earlier.outcome;
     }
     const before = this.#state;
-    const result = changeAccess(before, command);
+    const result = changeAccess(before, command, accessTotalsAt(this.#level()));
     if (result.type === "refused") {
       return { ...result, epoch: before.epoch };
     }
@@ -87,7 +98,8 @@ export class AccessTable {
 
   /** Adds the users and roles of a backup; see `withRestored`. `replaces` deletes all others. */
   restore(restored: RestoredAccess, replaces = false): void {
-    this.#replace(withRestored(replaces ? withoutUsers(this.#state) : this.#state, restored));
+    const state = withRestored(replaces ? withoutUsers(this.#state) : this.#state, restored);
+    this.#replace(state, true);
   }
 
   /** Raises the epoch without any other change. */
@@ -95,49 +107,49 @@ export class AccessTable {
     this.#replace({ ...this.#state, epoch: this.#state.epoch + by });
   }
 
-  #replace(state: AccessState): void {
+  /** Without `isReordered`, at most one user or role may be new. */
+  #replace(state: AccessState, isReordered = false): void {
     const before = this.#state;
+    const isOld = predates(this.#level(), "many_tenants");
+    const listed = isOld ? "none" : isReordered || this.#hasNamesInHead ? "all" : "new";
     this.#state = state;
-    this.#write(stateTable.users, before.users, state.users, writeUser);
-    this.#write(stateTable.roles, before.roles, state.roles, roleRowField.write);
-    const names = { users: [...state.users.keys()], roles: [...state.roles.keys()] };
-    const head = { ...state, ...names, answers: this.#answers };
+    this.#write(stateTable.users, [before.users, state.users], writeUser, listed);
+    this.#write(stateTable.roles, [before.roles, state.roles], roleRowField.write, listed);
+    const users = isOld ? state.users.keys() : [];
+    const roles = isOld ? state.roles.keys() : [];
+    this.#hasNamesInHead = users.length + roles.length > 0;
+    const head = { ...state, users, roles, answers: this.#answers };
     this.#rows.write(stateTable.access, soleRow, headField.write, head);
   }
 
-  /** Writes and deletes the rows in which `next` differs from `before`. */
+  /** Writes and deletes the rows in which `next` differs. `listed` chooses names for `AccessNames`. */
   #write<T extends User | AccessRole>(
     table: number,
-    before: ReadonlyMap<string, T>,
-    next: ReadonlyMap<string, T>,
+    [before, next]: readonly [Members<T>, Members<T>],
     write: (writer: ByteWriter, value: T) => void,
+    listed: "none" | "new" | "all",
   ): void {
-    if (next === before) {
-      return;
-    }
-    for (const [name, value] of next) {
-      if (before.get(name) !== value) {
-        this.#rows.write(table, keyOf(name), write, value);
-      }
-    }
-    for (const name of before.keys()) {
-      if (!next.has(name)) {
-        this.#rows.delete(this.#rows.find(table, keyOf(name)));
-      }
+    const added = next.notIn(before);
+    const gone = before
+      .notIn(next)
+      .map(({ name }) => name)
+      .filter((name) => !next.has(name));
+    added.forEach((value) => this.#rows.write(table, keyOf(value.name), write, value));
+    gone.forEach((name) => this.#rows.delete(this.#rows.find(table, keyOf(name))));
+    if (listed !== "none") {
+      const fresh = added.map(({ name }) => name).filter((name) => !before.has(name));
+      const names = listed === "all" ? next.keys() : fresh;
+      new AccessNames(this.#rows, table).change(gone, names, this.#state.epoch);
     }
   }
 
-  #named<T>(
+  #named<T extends User | AccessRole>(
     table: number,
-    names: readonly string[],
+    inHead: readonly string[],
     read: (reader: ByteReader) => T,
-  ): ReadonlyMap<string, T> {
-    return new Map(
-      names.flatMap((name) => {
-        const value = this.#read(table, keyOf(name), read);
-        return value === null ? [] : [[name, value] as const];
-      }),
-    );
+  ): Members<T> {
+    const names = [...inHead, ...new AccessNames(this.#rows, table).all()];
+    return Members.of(names.flatMap((name) => this.#read(table, keyOf(name), read) ?? []));
   }
 
   #read<T>(table: number, key: Uint8Array, read: (reader: ByteReader) => T): T | null {

@@ -1,4 +1,9 @@
-import { firstFeatureLevel, predates, type RuleChange } from "../../cluster/feature-level.ts";
+import {
+  type FeatureLevel,
+  firstFeatureLevel,
+  predates,
+  type RuleChange,
+} from "../../cluster/feature-level.ts";
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
 import { decodeMap, encodeMap } from "../../cluster/sharding/map-json.ts";
 import type { Revision } from "../../cluster/types.ts";
@@ -47,7 +52,7 @@ export class MetaTables {
     this.backups = readLedger(state);
     this.recovery = readRecovery(state);
     this.reconfigurations = new ReconfigurationTable(state);
-    this.access = new AccessTable(state);
+    this.access = new AccessTable(state, () => this.#level);
     this.marks = new MarkTable(state);
   }
 
@@ -57,7 +62,11 @@ export class MetaTables {
   }
 
   predates(change: RuleChange): boolean {
-    return predates(this.map?.featureLevel ?? firstFeatureLevel, change);
+    return predates(this.#level, change);
+  }
+
+  get #level(): FeatureLevel {
+    return this.map?.featureLevel ?? firstFeatureLevel;
   }
 
   /** Returns the result of a command, with the present epoch of the map. */

@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { describe, it } from "node:test";
 import * as fc from "fast-check";
 import { newestFeatureLevel } from "../../cluster/feature-level.ts";
+import { Revision } from "../../cluster/types.ts";
 import {
   type AccessAuthor,
   type AccessChange,
@@ -12,6 +13,9 @@ import {
 } from "../../storage/access/access.ts";
 import { changeAccess, grantsOf, hasAdministrator } from "../../storage/meta/access-rules.ts";
 import { decodeMetaCommand, encodeMetaCommand } from "../../storage/commands/meta-commands.ts";
+import { Members } from "../../storage/access/members.ts";
+import { withMembers } from "../../storage/meta/access-summary.ts";
+import { plainAccess } from "../support/access-state.ts";
 import { fuzzParameters } from "../support/seed.ts";
 import { founding, MetaHarness } from "./meta-harness.ts";
 import { recomputeDigest } from "../support/rows.ts";
@@ -197,13 +201,25 @@ describe("the rules for changes of users and roles", () => {
   it("limits the number of users and roles", () => {
     const names = (count: number): readonly string[] =>
       Array.from({ length: count }, (_, i) => `${i}`);
-    const users = new Map(names(1000).map((name) => [name, { name, roles: [], tokens: [] }]));
-    const roles = new Map(names(100).map((name) => [name, { name, grants: [] }]));
-    const full = { ...openAccess, users, roles };
+    const users = Members.of(names(10_000).map((name) => ({ name, roles: [], tokens: [] })));
+    const roles = Members.of(names(10_000).map((name) => ({ name, grants: [] })));
+    const full = withMembers(openAccess, { users, roles });
     assert.equal(refusalOf(full, user("ann")), "limit");
     assert.equal(refusalOf(full, user("7", ...names(16))), null);
     assert.equal(refusalOf(full, user("7", ...names(17))), "limit");
     assert.equal(refusalOf(full, { type: "put_role", name: "app", grants: [] }), "limit");
+  });
+
+  it("limits the size of all users and roles, but always lets it shrink", () => {
+    const wide = { ...app, prefix: new Uint8Array(accessLimits.prefixBytes) };
+    const role = (name: string, grants = 32) => ({ name, grants: new Array(grants).fill(wide) });
+    const stateOf = (length: number) => {
+      const roles = Members.of(Array.from({ length }, (_, at) => role(`${at}`)));
+      return withMembers(openAccess, { users: openAccess.users, roles });
+    };
+    assert.equal(refusalOf(stateOf(253), { type: "put_role", ...role("new") }), null);
+    assert.equal(refusalOf(stateOf(254), { type: "put_role", ...role("new") }), "limit");
+    assert.equal(refusalOf(stateOf(300), { type: "put_role", ...role("7", 31) }), null);
   });
 });
 
@@ -246,6 +262,8 @@ it("after any changes, access stays on, roles exist, and only time removes the l
         const next = result.state;
         assert.ok(next.isOn || !state.isOn);
         assert.ok(!state.isOn || !hasAdministrator(state, atMs) || hasAdministrator(next, atMs));
+        const anew = withMembers({ ...openAccess, epoch: next.epoch, isOn: next.isOn }, next);
+        assert.deepEqual(plainAccess(next), plainAccess(anew));
         assert.equal(next.isOn, state.isOn || hasAdministrator(next, atMs));
         for (const { roles, tokens } of next.users.values()) {
           assert.ok(roles.every((role) => grantsOf(next, role) !== null));
@@ -255,6 +273,35 @@ it("after any changes, access stays on, roles exist, and only time removes the l
       }
     }),
     fuzzParameters(500),
+  );
+});
+
+it("members behave like a Map, and know their differences from earlier ones", () => {
+  const step = fc.tuple(fc.nat(150).map(String), fc.nat(2), fc.nat(80));
+  fc.assert(
+    fc.property(fc.array(step, { minLength: 300, maxLength: 400 }), (steps) => {
+      const versions = [{ members: Members.of<{ name: string }>([]), map: new Map() }];
+      for (const [name, kind, back] of steps) {
+        const [last, earlier] = [versions[0], versions[back] ?? versions[0]];
+        const member = { name, made: versions.length };
+        const members = kind === 0 ? last.members.with([], [name]) : last.members.with([member]);
+        const map = new Map(last.map);
+        void (kind === 0 ? map.delete(name) : map.set(name, member));
+        const now = { members, map };
+        assert.deepEqual([members.size, members.get(name)], [map.size, map.get(name)]);
+        assert.deepEqual(members.values(), [...map.values()]);
+        for (const [one, other] of [
+          [now, earlier],
+          [earlier, now],
+        ]) {
+          const wanted = [...one.map.values()].filter((it) => other.map.get(it.name) !== it);
+          const found = one.members.notIn(other.members);
+          assert.ok(found.length === wanted.length && wanted.every((it) => found.includes(it)));
+        }
+        versions.unshift(now);
+      }
+    }),
+    fuzzParameters(10),
   );
 });
 
@@ -356,16 +403,74 @@ describe("users and roles in the meta shard", () => {
     }
     assert.equal(digests.size, changes.length + 1);
     const state = after(...changes);
-    assert.deepEqual(harness.machine.access, state);
+    assert.deepEqual(plainAccess(harness.machine.access), plainAccess(state));
     assert.equal(state.epoch, changes.length);
 
     await harness.persist();
-    assert.deepEqual(harness.open().access, state);
+    assert.deepEqual(plainAccess(harness.open().access), plainAccess(state));
     assert.equal(await recomputeDigest(harness.machine), harness.machine.digest);
 
     const copy = await harness.copy();
-    assert.deepEqual(copy.machine.access, state);
+    assert.deepEqual(plainAccess(copy.machine.access), plainAccess(state));
     assert.equal(copy.machine.digest, harness.machine.digest);
+  });
+
+  it("get more room at level 9, and keep their order through every change", async () => {
+    const harness = await MetaHarness.create();
+    harness.run({ type: "found", map: founding(8) });
+    const add = (at: number) =>
+      harness.changeAccess({ type: "put_role", name: `r${at}`, grants: [] });
+    const checkStored = async () => {
+      await harness.persist();
+      const state = plainAccess(harness.machine.access);
+      assert.deepEqual(plainAccess((await harness.copy()).machine.access), state);
+      harness.machine = harness.open();
+      assert.deepEqual(plainAccess(harness.machine.access), state);
+    };
+    const outcomes = Array.from({ length: 101 }, (_, at) => add(at));
+    assert.partialDeepStrictEqual(outcomes[100], { reason: "a cluster has at most 100 roles" });
+    await checkStored();
+    harness.run({
+      type: "change",
+      ifEpoch: null,
+      change: { type: "raiseFeatureLevel", featureLevel: 9 },
+    });
+    for (let at = 100; at < 400; at++) {
+      assert.equal(add(at).type, "changed");
+      harness.changeAccess({ type: "delete_role", name: `r${(at * 7) % 400}` });
+      add((at * 3) % 400);
+    }
+    await checkStored();
+    const roles = ["new", harness.machine.access.roles.keys()[50]].map((name) => ({
+      name,
+      grants: [app],
+    }));
+    const mark = {
+      step: 1,
+      phase: "done",
+      backupId: "b",
+      run: "r",
+      attempt: 1,
+      keys: 0,
+      revision: Revision(1),
+      lineage: "l",
+    } as const;
+    harness.run({ type: "restore", mark, access: { isOn: false, users: [], roles } });
+    add(400);
+    assert.deepEqual(
+      harness.machine.access.roles.keys().slice(0, 2),
+      roles.map(({ name }) => name),
+    );
+    await checkStored();
+  });
+
+  it("write only a few names again when one of many changes", async () => {
+    const harness = await founded();
+    Array.from({ length: 2000 }, (_, at) => harness.changeAccess(user(`tenant-${at}`)));
+    await harness.persist();
+    harness.changeAccess(user("ann"));
+    const bytes = harness.machine.unstagedBytes;
+    assert.ok(bytes > 0 && bytes < 2000, `${bytes} bytes`);
   });
 
   it("are read from commands of early builds, which had no ids", () => {
@@ -392,7 +497,7 @@ describe("users and roles in the meta shard", () => {
     // Eve is no longer an administrator, and bob must not become one again.
     assert.deepEqual(harness.changeAccess(promotion, { by, id: "promotion" }), promoted);
     assert.deepEqual(harness.changeAccess(removal, { by, id: "removal" }), removed);
-    assert.deepEqual(harness.machine.access, access);
+    assert.deepEqual(plainAccess(harness.machine.access), plainAccess(access));
     assert.equal(harness.machine.digest, digest);
   });
 
@@ -402,6 +507,6 @@ describe("users and roles in the meta shard", () => {
     const outcome = harness.changeAccess({ type: "delete_user", name: "ann" });
     assert.equal(outcome.type === "refused" && outcome.code, "no_such_user");
     assert.equal(harness.machine.digest, digest);
-    assert.deepEqual(harness.machine.access, openAccess);
+    assert.deepEqual(plainAccess(harness.machine.access), plainAccess(openAccess));
   });
 });

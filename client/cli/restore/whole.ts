@@ -236,7 +236,10 @@ export function noteKept(begun: Document): void {
   for (const what of ["users", "roles"]) {
     const names = begun[`kept_${what}`];
     if (Array.isArray(names) && names.length > 0) {
-      note(`These ${what} exist already, and stay as they are: ${names.join(", ")}`);
+      const more = names.length > 20 ? ` and ${names.length - 20} more` : "";
+      note(
+        `These ${what} exist already, and stay as they are: ${names.slice(0, 20).join(", ")}${more}`,
+      );
     }
   }
 }

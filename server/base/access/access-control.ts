@@ -86,7 +86,7 @@ export class AccessControl {
   /** The latest state that this node has received. The following maps are made from it. */
   #state: AccessState = openAccess;
   /** Owners of all tokens, by the token's SHA-256 in base64. */
-  #owners = new Map<string, { readonly user: User; readonly token: Token }>();
+  readonly #owners = new Map<string, { readonly user: User; readonly token: Token }>();
   /** Clients by their valid tokens, so that repeated requests need no hash. */
   #clients = new Map<string, Principal>();
   /** The client of each login, or null if its claims match no user or several. */
@@ -106,15 +106,17 @@ export class AccessControl {
   get state(): AccessState {
     const state = this.#options.state();
     if (state !== null && state !== this.#state) {
+      const before = this.#state.users;
       this.#state = state;
       this.#clients = new Map();
       this.#logins = new WeakMap();
       this.#rights = new Map();
-      this.#owners = new Map(
-        [...state.users.values()].flatMap((user) =>
-          user.tokens.map((token) => [base64(token.hash), { user, token }] as const),
-        ),
-      );
+      for (const { tokens } of before.notIn(state.users)) {
+        tokens.forEach((token) => this.#owners.delete(base64(token.hash)));
+      }
+      for (const user of state.users.notIn(before)) {
+        user.tokens.forEach((token) => this.#owners.set(base64(token.hash), { user, token }));
+      }
     }
     return this.#state;
   }

@@ -34,6 +34,9 @@ export interface LoginVerifier {
   refuse(refusal: LoginRefusal, client: string): void;
 }
 
+/** Spares each login a pass over all users. */
+const usersWithLogins = new WeakMap<AccessState["users"], readonly User[]>();
+
 /** Returns all users with a rule that matches a login, each with the first such rule. */
 export function matchesOf(
   { users }: AccessState,
@@ -42,7 +45,10 @@ export function matchesOf(
   const matches = ({ issuer, claims }: LoginRule): boolean =>
     (issuer === login.issuer || issuer === login.alias) &&
     claims.every(({ name, value }) => hasClaim(login.claims, name, value));
-  return [...users.values()].flatMap((user) => {
+  const candidates =
+    usersWithLogins.get(users) ?? users.values().filter(({ logins }) => logins !== undefined);
+  usersWithLogins.set(users, candidates);
+  return candidates.flatMap((user) => {
     const rule = user.logins?.find(matches);
     return rule === undefined ? [] : [{ user, rule }];
   });

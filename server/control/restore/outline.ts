@@ -2,10 +2,11 @@
  * The outline of a backup is its first and last record, its users and roles, and the first record
  * of each namespace. From it, this file derives the revision and the users of the restored cluster.
  */
-import { newestFeatureLevel } from "../../../cluster/feature-level.ts";
+import { type FeatureLevel, newestFeatureLevel } from "../../../cluster/feature-level.ts";
 import { jumped, revisionOfClock } from "../../../cluster/jumps.ts";
 import { recoveryJump, Revision } from "../../../cluster/types.ts";
 import {
+  excessOf,
   hasAdministrator,
   objectionToRestored,
   withRestored,
@@ -13,6 +14,7 @@ import {
 import {
   accessLimits,
   type AccessState,
+  accessTotalsAt,
   adminRole,
   type User,
 } from "../../../storage/access/access.ts";
@@ -72,7 +74,7 @@ export function accessOf(
   request: RestoreRequest,
   present: AccessState,
   by: Principal,
-  atMs: number,
+  { atMs, level }: { readonly atMs: number; readonly level: FeatureLevel },
 ): RestoredAccess {
   const { outline, keepsTokens, administratorHash: hash } = request;
   const roles = outline.flatMap((each) => (each.type === "role" ? [each.role] : []));
@@ -94,11 +96,11 @@ export function accessOf(
     isOn = true;
   }
   const after = withRestored(present, { isOn, roles, users });
-  if (after.users.size > accessLimits.users || after.roles.size > accessLimits.roles) {
-    const limit = `${accessLimits.users} users or ${accessLimits.roles} roles`;
-    throw clusterRefuses(`the cluster would have more than ${limit}`);
+  const excess = excessOf(present, after, accessTotalsAt(level));
+  if (excess !== null) {
+    throw clusterRefuses(`the cluster would have more than ${excess}`);
   }
-  if ([...after.users.values()].flatMap(({ logins = [] }) => logins).length > accessLimits.logins) {
+  if (after.users.values().flatMap(({ logins = [] }) => logins).length > accessLimits.logins) {
     const limit = `${accessLimits.logins} login rules`;
     throw clusterRefuses(`the cluster would have more than ${limit}`);
   }

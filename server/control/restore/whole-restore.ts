@@ -53,7 +53,7 @@ export class WholeRestore {
     const summary = summaryOf(request, env.wallClock(), used);
     refuseLateMinimum(found, request);
     const present = this.#keptAccess();
-    const { isOn, users, roles } = accessOf(request, present, context.principal, env.wallClock());
+    const { isOn, users, roles } = this.#accessOf(request, context);
     const kept = {
       keptUsers: users.map(({ name }) => name).filter((name) => present.users.has(name)),
       keptRoles: roles.map(({ name }) => name).filter((name) => present.roles.has(name)),
@@ -110,6 +110,11 @@ export class WholeRestore {
   #keptAccess() {
     const present = this.#core.access.state;
     return this.#core.meta.closure?.phase === "switched" ? withoutUsers(present) : present;
+  }
+
+  #accessOf(request: RestoreRequest, { principal }: WritingContext): RestoredAccess {
+    const now = { atMs: this.#core.env.wallClock(), level: this.#core.router.featureLevel };
+    return accessOf(request, this.#keptAccess(), principal, now);
   }
 
   /** Records whether the backup has users, so that a recovery does not open keys without them. */
@@ -205,7 +210,7 @@ export class WholeRestore {
     const conditions = finishConditions(mark, request, meta.standbyUsers, env.wallClock());
     const users = { ...request, outline: conditions.users };
     if (request.isDryRun) {
-      return void accessOf(users, this.#keptAccess(), context.principal, env.wallClock());
+      return void this.#accessOf(users, context);
     }
     if (mark?.run !== request.run || mark.backupId !== conditions.backupId) {
       throw superseded();
@@ -220,7 +225,7 @@ export class WholeRestore {
     if (conditions.refusal !== null) {
       throw conditions.refusal;
     }
-    const restored = accessOf(users, this.#keptAccess(), context.principal, env.wallClock());
+    const restored = this.#accessOf(users, context);
     const opening =
       mark.phase === "loading" ? await this.#endLoading(mark, request, conditions, context) : mark;
     await this.#open(opening, conditions, restored, context);

@@ -196,8 +196,8 @@ export const recordField: field.Field<BackupRecord> = field.union<BackupRecord>(
 export function recordsOfAccess({ isOn, epoch, roles, users }: AccessState): BackupRecord[] {
   return [
     { type: "access", isOn, epoch },
-    ...[...roles.values()].map((role) => ({ type: "role", role }) as const),
-    ...[...users.values()].flatMap((whole): BackupRecord[] => {
+    ...roles.values().map((role) => ({ type: "role", role }) as const),
+    ...users.values().flatMap((whole): BackupRecord[] => {
       const { logins: _logins, limit: _limit, ...user } = whole;
       const settings = hasSettings(whole)
         ? [{ type: "answer", ...answerOfSettings(whole) } as const]

@@ -5,6 +5,7 @@ import { gapIn } from "../../../server/control/backup/continuous/feed-reader.ts"
 import { TargetArchive } from "../../../server/control/backup/continuous/target-archive.ts";
 import { BackupMonitor } from "../../../server/control/backup/schedule/monitor.ts";
 import { storeIn } from "../../../server/control/backup/schedule/target-store.ts";
+import { openAccess } from "../../../storage/access/access.ts";
 import { BackupError } from "../../../storage/backup/targets/backup-error.ts";
 import type { KnownPromotion } from "../../../storage/commands/promotion-notes.ts";
 import type { RestoreMark } from "../../../storage/commands/restore-commands.ts";
@@ -287,7 +288,7 @@ export class ModelCluster {
     const map = () => this.#map();
     let closed = "";
     const meta = {
-      access: { isOn: false, epoch: 0, roles: new Map(), users: new Map() },
+      access: openAccess,
       ...{ isLedHere: isAlive, confirm: async () => true },
       propose: (command: Command) => {
         if (command.type === "backup" && command.change.type === "segment") {

@@ -11,6 +11,7 @@ import type { Asking } from "./asking.ts";
 import { withCall } from "./calls.ts";
 import type { Machine } from "./machine.ts";
 import type { Scenario } from "./scenario.ts";
+import { plainAccess } from "../../support/access-state.ts";
 import type { VirtualTime } from "./virtual-time.ts";
 
 export interface AdministratorOptions {
@@ -256,7 +257,8 @@ export class Administrator {
 
   #doNodesAgree(): boolean {
     const states = this.#options.machines.map(({ process }) => process?.node.access.state);
-    return states.every((state) => isDeepStrictEqual(state, states[0]));
+    const plain = states.map((state) => state && plainAccess(state));
+    return plain.every((state) => isDeepStrictEqual(state, plain[0]));
   }
 
   async #addToken(user: string): Promise<Token> {

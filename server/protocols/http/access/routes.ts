@@ -62,7 +62,7 @@ const userRoutes: Routes = (app, kit) => {
     { config: admin({ ...accessDocs.listUsers, query: listQuery }) },
     async (request) => {
       const age = await ageOfList(kit, listQuery.parseUrl(request));
-      return { users: [...kit.access.state.users.values()].map(jsonUser), ...age };
+      return { users: kit.access.state.users.values().map(jsonUser), ...age };
     },
   );
   type Put = Named & { Body: Static<typeof userBody> };
@@ -188,7 +188,7 @@ const roleRoutes: Routes = (app, kit) => {
     { config: admin({ ...accessDocs.listRoles, query: listQuery }) },
     async (request) => {
       const age = await ageOfList(kit, listQuery.parseUrl(request));
-      return { roles: [...kit.access.state.roles.values()].map(jsonRole), ...age };
+      return { roles: kit.access.state.roles.values().map(jsonRole), ...age };
     },
   );
   type Put = Named & { Body: Static<typeof roleBody> };
@@ -265,7 +265,7 @@ const refusalCodes: Readonly<Record<AccessRefusal, ErrorCode>> = {
 };
 
 /** Returns the user or role that a request has changed. */
-function changedIn<T>(all: ReadonlyMap<string, T>, name: string): T {
+function changedIn<T>(all: Pick<ReadonlyMap<string, T>, "get">, name: string): T {
   const changed = all.get(name);
   if (changed === undefined) {
     const detail = `the change was made, and ${JSON.stringify(name)} has been deleted since`;

@@ -1,4 +1,5 @@
 import type { FastifyInstance, FastifyRequest } from "fastify";
+import { accessLimits } from "../../../../storage/access/access.ts";
 import { promotionDigest } from "../../../../storage/backup/archive/chains.ts";
 import { type BackupRecord, decodeBlock } from "../../../../storage/backup/records/records.ts";
 import { CodecError } from "../../../../storage/codec/wire-codec.ts";
@@ -33,8 +34,8 @@ import {
 import { withNewUpload } from "./uploads.ts";
 import { type Closure, isClosedForWrites } from "../../../../storage/commands/closure.ts";
 
-/** Room in a body besides the largest value. All users and roles of a cluster fit into it. */
-const recordsBytesMax = 4 * 1024 * 1024;
+/** Room in a body besides the largest value. The records of all users and roles fit into it. */
+const recordsBytesMax = accessLimits.bytes + 1024 * 1024;
 
 function admin(own: RouteDocs) {
   const docs = { ...own, headers: { ...own.headers, ...clusterHeader } };
