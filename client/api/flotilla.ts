@@ -28,7 +28,7 @@ import { takeBackup } from "../calls/admin/take-backup.ts";
 import { TerraformStates } from "../calls/admin/terraform.ts";
 import { runBatch } from "../calls/keys/batch.ts";
 import { deletePrefix } from "../calls/keys/delete-prefix.ts";
-import { countKeys, listEntries, type Sizes, sumSizes } from "../calls/keys/list.ts";
+import { countKeys, listEntries, type Sizes } from "../calls/keys/list.ts";
 import { putValue, replaceValue } from "../calls/keys/put.ts";
 import { runTransaction } from "../calls/keys/txn.ts";
 import { watch, type WatchEvent } from "../calls/keys/watch.ts";
@@ -298,7 +298,7 @@ export class FlotillaClient implements AsyncDisposable {
 
   /** Returns the number of keys that `list` would yield, without reading them. */
   async count(options: RangeOptions = {}): Promise<number> {
-    return countKeys(this.#caller, checkOptions("count", options));
+    return (await countKeys(this.#caller, checkOptions("count", options))).count;
   }
 
   /**
@@ -306,7 +306,7 @@ export class FlotillaClient implements AsyncDisposable {
    * also returns both for each folder. No value is transferred.
    */
   async sizes(options: RangeOptions = {}): Promise<Sizes> {
-    return sumSizes(this.#caller, checkOptions("sizes", options));
+    return countKeys(this.#caller, checkOptions("sizes", options), true);
   }
 
   /**

@@ -66,17 +66,13 @@ export interface ScanQuery {
    * Needs the feature `unchanged_scans`.
    */
   readonly since?: LogIndex | undefined;
-  /** Lets a count return `sizes`, too. Needs the feature `sizes`. */
-  readonly sizes?: SizesQuestion | undefined;
-}
-
-/** Says how a count divides its keys into folders. */
-export interface SizesQuestion {
-  /** A folder ends with its first occurrence after `prefixBytes`. Empty: there are no folders. */
-  readonly delimiter: Uint8Array;
-  readonly prefixBytes: number;
-  /** The count stops before a further folder once its folders have this size; see `folderBytes`. */
-  readonly folderBytesMax: number;
+  /**
+   * Lets a count return `sizes`. A folder ends with the first `delimiter` after `skip` bytes,
+   * unless that is empty. The count stops at about `folderBytesMax`. Needs the feature `sizes`.
+   */
+  readonly sizes?:
+    | Readonly<{ delimiter: Uint8Array; skip: number; folderBytesMax: number }>
+    | undefined;
 }
 
 /**

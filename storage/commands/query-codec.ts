@@ -3,7 +3,6 @@ import { contentTypeField } from "../codec/content-types.ts";
 import * as field from "../codec/fields.ts";
 import { Field } from "../codec/fields.ts";
 import { decodeWith, encodeWith } from "../codec/wire-codec.ts";
-import { latin1Of } from "../disk/key-ranges.ts";
 import { arcQueryForms, arcsAnswerFields, holdingFields } from "./arc-commands.ts";
 import { gateFields } from "./closure.ts";
 import { largeQueryForms, stageField } from "./large-commands.ts";
@@ -11,7 +10,6 @@ import { lockView } from "./lock-commands.ts";
 import { readManifest, withManifest } from "./large-manifest.ts";
 import { heldLocksFields } from "./moved-locks.ts";
 import type {
-  FolderSize,
   RangeCount,
   RangeSizes,
   LiveRecord,
@@ -20,7 +18,6 @@ import type {
   QueryResult,
   ScanItem,
   ScanQuery,
-  SizesQuestion,
 } from "./queries.ts";
 import { writeRecord } from "./record-codec.ts";
 import { contentsFields, progressFields } from "./restore-commands.ts";
@@ -39,7 +36,7 @@ const scan = {
   keysOnly: bool,
   mode: implied<ScanQuery["mode"]>(undefined),
   since: implied<LogIndex | undefined>(undefined),
-  sizes: implied<SizesQuestion | undefined>(undefined),
+  sizes: implied<ScanQuery["sizes"]>(undefined),
 };
 const flag = new Field<true | undefined>(
   (writer, value) => writer.bool(value === true),
@@ -51,15 +48,6 @@ const scanMode = new Field<ScanQuery["mode"]>(
   (writer, mode) => writer.bool(mode === "count"),
   (reader) => (reader.bool() ? "count" : "reverse"),
 );
-
-const scanSince = {
-  ...scan,
-  withGroups: flag,
-  at: anyMoment,
-  mode: maybe(scanMode),
-  since: maybe(index),
-};
-const sizesQuestion = field.struct({ delimiter: bytes, prefixBytes: uint, folderBytesMax: uint });
 
 function maybe<T>(inner: Field<T>): Field<T | undefined> {
   const { write, read } = optional(inner);
@@ -101,11 +89,13 @@ const queries = field.union<Query>("query", {
           later: {
             code: 100,
             isNeeded: ({ since, sizes }) => (since ?? sizes) !== undefined,
-            fields: scanSince,
-            later: {
-              code: 120,
-              isNeeded: ({ sizes }) => sizes !== undefined,
-              fields: { ...scanSince, sizes: maybe(sizesQuestion) },
+            fields: {
+              ...scan,
+              withGroups: flag,
+              at: anyMoment,
+              mode: maybe(scanMode),
+              since: maybe(index),
+              sizes: maybe(field.struct({ delimiter: bytes, skip: uint, folderBytesMax: uint })),
             },
           },
         },
@@ -193,19 +183,9 @@ const page = {
   counted: implied<RangeCount | undefined>(undefined),
   isUnchanged: implied<true | undefined>(undefined),
 };
-const countFields = { count: uint, next: optional(bytes) };
-const keyCount = field.struct<RangeCount>({
-  ...countFields,
-  sizes: implied<RangeSizes | undefined>(undefined),
-});
-const folderName = new Field<string>(
-  (writer, name) => writer.bytes(Buffer.from(name, "latin1")),
-  (reader) => latin1Of(reader.bytes()),
-);
-const folders = list(field.struct<FolderSize>({ name: folderName, count: uint, bytes: uint }));
-const sizes = maybe(field.struct<RangeSizes>({ bytes: uint, folders }));
-const sizedCount = field.struct<RangeCount>({ ...countFields, sizes });
-const pageSince = { ...asOf, items: list(itemWithGroup), more: bool, isUnchanged: flag };
+const keyCount = (sizes: Field<RangeSizes | undefined>): Field<RangeCount> =>
+  field.struct<RangeCount>({ count: uint, next: optional(bytes), sizes });
+const folders = list(field.struct({ name: field.text, count: uint, bytes: uint }));
 
 type Plain<T> = T extends unknown ? Omit<T, "lastMove"> : never;
 
@@ -234,16 +214,19 @@ const results = field.union<Plain<QueryResult>>("answer", {
           ...asOf,
           items: implied<readonly ScanItem[]>([]),
           ...page,
-          counted: keyCount as Field<RangeCount | undefined>,
+          counted: keyCount(implied<RangeSizes | undefined>(undefined)) as Field<
+            RangeCount | undefined
+          >,
         },
         later: {
           code: 100,
           isNeeded: ({ counted, isUnchanged }) => (counted?.sizes ?? isUnchanged) !== undefined,
-          fields: { ...pageSince, counted: maybe(keyCount) },
-          later: {
-            code: 120,
-            isNeeded: ({ counted }) => counted?.sizes !== undefined,
-            fields: { ...pageSince, counted: maybe(sizedCount) },
+          fields: {
+            ...asOf,
+            items: list(itemWithGroup),
+            more: bool,
+            counted: maybe(keyCount(maybe(field.struct<RangeSizes>({ bytes: uint, folders })))),
+            isUnchanged: flag,
           },
         },
       },

@@ -293,7 +293,7 @@ export class KeyQueries {
     const { start, end, limit, bytesMax } = query;
     const isVisible = this.#tables.arcs.visible();
     if (query.sizes !== undefined) {
-      return sumSizes(this.#store, { ...query, sizes: query.sizes }, earlier, isVisible);
+      return sumSizes(this.#store, query, earlier, isVisible);
     }
     const changed = new Set(earlier.map(({ key }) => latin1Of(key)));
     const keyOf = (name: string): Uint8Array => Buffer.from(name, "latin1");

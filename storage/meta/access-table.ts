@@ -122,7 +122,7 @@ export class AccessTable {
     this.#rows.write(stateTable.access, soleRow, headField.write, head);
   }
 
-  /** Writes and deletes the rows in which `next` differs. `listed` chooses names for `AccessNames`. */
+  /** Stores the differences of `next`. `listed` chooses the names to add to `AccessNames`. */
   #write<T extends User | AccessRole>(
     table: number,
     [before, next]: readonly [Members<T>, Members<T>],

@@ -276,9 +276,9 @@ it("after any changes, access stays on, roles exist, and only time removes the l
   );
 });
 
-it("members behave like a Map, and know their differences from earlier ones", () => {
+it("members behave like a Map, and know their differences from earlier ones", async () => {
   const step = fc.tuple(fc.nat(150).map(String), fc.nat(2), fc.nat(80));
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { minLength: 300, maxLength: 400 }), (steps) => {
       const versions = [{ members: Members.of<{ name: string }>([]), map: new Map() }];
       for (const [name, kind, back] of steps) {

@@ -48,7 +48,7 @@ export const anyQuery: fc.Arbitrary<Query> = fc.oneof(
     at: fc.option(revision, { nil: undefined }),
     mode: fc.constant("count" as const),
     since: fc.option(counted.map(LogIndex), { nil: undefined }),
-    sizes: fc.record({ delimiter: bytes, prefixBytes: counted, folderBytesMax: counted }),
+    sizes: fc.record({ delimiter: bytes, skip: counted, folderBytesMax: counted }),
   }),
   fc.record({ type: fc.constant("lock" as const), lock: bytes }),
   fc.record({

@@ -1,3 +1,4 @@
+import { idOf } from "../../base/binary-keys.ts";
 import { limit } from "../../base/time.ts";
 import { decodeUtf8, type Entry } from "../../base/values.ts";
 import type { Caller } from "../../connection/caller.ts";
@@ -81,15 +82,6 @@ function itemsOf(page: wire.Document, reverse = false): readonly wire.Document[]
     .map(({ item }) => item);
 }
 
-/** Counts keys, with as many requests as that needs. */
-export async function countKeys(caller: Caller, given: RangeOptions): Promise<number> {
-  let count = 0;
-  for await (const page of countedPages(caller, given, false)) {
-    count += Number(page["count"]);
-  }
-  return count;
-}
-
 /** A number of keys, and the size of these keys and their values. */
 export interface Size {
   count: number;
@@ -101,41 +93,33 @@ export interface Sizes extends Size {
   folders: (Size & Pick<Entry, "key" | "keyBytes">)[];
 }
 
-/** Adds up the sizes of keys, with as many requests as that needs. */
-export async function sumSizes(caller: Caller, given: RangeOptions): Promise<Sizes> {
-  const sizes: Sizes = { count: 0, sizeBytes: 0, folders: [] };
-  const add = (sum: Size, part: wire.Document): void => {
-    sum.count += Number(part["count"]);
-    sum.sizeBytes += Number(part["size_bytes"]);
-  };
-  for await (const page of countedPages(caller, given, true)) {
-    add(sizes, page);
-    wire.listOf(page["prefixes"]).forEach((part, at) => {
-      const keyBytes = wire.keyOf(part);
-      let folder = sizes.folders.at(-1);
-      // The last folder of a page can continue on the next one.
-      if (folder === undefined || at > 0 || String(folder.keyBytes) !== String(keyBytes)) {
-        folder = { key: decodeUtf8(keyBytes), keyBytes, count: 0, sizeBytes: 0 };
-        sizes.folders.push(folder);
-      }
-      add(folder, part);
-    });
-  }
-  return sizes;
-}
-
-async function* countedPages(
+/** Counts keys, with as many requests as that needs. Without `sizes`, only `count` is set. */
+export async function countKeys(
   caller: Caller,
   given: RangeOptions,
-  sizes: boolean,
-): AsyncGenerator<wire.Document> {
+  sizes = false,
+): Promise<Sizes> {
   const { read } = readerOf(caller, given);
+  const total: Size = { count: 0, sizeBytes: 0 };
+  const folders = new Map<string, Sizes["folders"][number]>();
+  const add = (sum: Size, part: wire.Document): void => {
+    sum.count += Number(part["count"]);
+    sum.sizeBytes += Number(part["size_bytes"] ?? 0);
+  };
   let cursor: string | undefined;
   do {
     const page = answerWith(await read({ count: true, sizes, cursor }), "count");
-    yield page;
+    add(total, page);
+    for (const part of wire.listOf(page["prefixes"])) {
+      const keyBytes = wire.keyOf(part);
+      const empty = { key: decodeUtf8(keyBytes), keyBytes, count: 0, sizeBytes: 0 };
+      const folder = folders.get(idOf(keyBytes)) ?? empty;
+      add(folder, part);
+      folders.set(idOf(keyBytes), folder);
+    }
     cursor = wire.nextCursorOf(page);
   } while (cursor !== undefined);
+  return { ...total, folders: [...folders.values()] };
 }
 
 /** Returns a function that reads the body of a page, and the options for reads of its keys. */

@@ -1,4 +1,4 @@
-/** Measures a cluster with many tenants: their rights beside a cluster with few, and their sizes. */
+/** Measures the rights of many tenants beside those of few, and the sum of their sizes. */
 import assert from "node:assert/strict";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";

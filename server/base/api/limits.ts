@@ -52,7 +52,7 @@ export function limitText(name: LimitName, max: number): string {
   return `${subject} up to ${amount}${flag === undefined ? "" : ` (${flag})`}`;
 }
 
-/** Returns the text for a batch or transaction that is too long: `problem`, the limit, and advice. */
+/** Returns the text for too long a batch or transaction: `problem`, the limit, and advice. */
 export function tooManyParts(problem: string, max: number): string {
   const advice = "each read, comparison and write is a part, so divide the work into several calls";
   return `${problem}; ${limitText("operations", max)}; ${advice}`;

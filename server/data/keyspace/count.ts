@@ -64,7 +64,7 @@ async function countOnRing(
       since: range.pageStart?.positions.get(shard),
       sizes: range.sizesBy && {
         delimiter: range.sizesBy,
-        prefixBytes: range.prefix.length,
+        skip: range.prefix.length,
         folderBytesMax: Math.ceil((share * pageFolderBytes) / shards.length),
       },
     } as const;

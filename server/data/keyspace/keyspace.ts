@@ -252,7 +252,7 @@ export class Keyspace {
     return this.page({ ...request, keysOnly: true }, call, (each) => countListed(each, limit));
   }
 
-  /** Like `count`, with `sizes`. It counts all keys, also those in folders, and is never partial. */
+  /** Like `count`, with `sizes`. It also counts the keys in folders, and is never partial. */
   async sizes(request: ScanRequest, call: Call): Promise<CountPage> {
     await this.#gatekeeper.readiness.wait(call.context());
     if (!hasFeature(this.#gatekeeper.map.featureLevel, "sizes")) {

@@ -96,7 +96,7 @@ test("a sum of sizes reads neither present nor old values, unless a stub has no 
   await write(make.delete("j"));
   const sum = async (at?: Revision) => {
     const range = { start: bytes(""), end: null, limit: 100, bytesMax: 1e6, keysOnly: true };
-    const sizes = { delimiter: bytes(""), prefixBytes: 0, folderBytesMax: 1 };
+    const sizes = { delimiter: bytes(""), skip: 0, folderBytesMax: 1 };
     const page = await shard.machine.query({ type: "scan", ...range, mode: "count", sizes, at });
     return page.type === "scan" && page.counted?.sizes?.bytes;
   };

@@ -122,7 +122,7 @@ export function folderView(place, redraw) {
         @input=${(/** @type {Event} */ event) => type(event, redraw)}
       />
       <button type="button" class="quiet" @click=${refresh}>Refresh</button>
-      ${mayList && namespace === "" ? html`<button type="button" class="quiet" aria-disabled=${isReading} @click=${() => read(shown, redraw, addSizes)}>Sizes</button>` : nothing}
+      ${mayList && namespace === "" ? sizesButton(shown, redraw) : nothing}
     </form>
     ${
       entries.length === 0
@@ -147,6 +147,17 @@ export function folderView(place, redraw) {
       }
     </div>
   </section>`;
+}
+
+/**
+ * @param {List} shown
+ * @param {() => void} redraw
+ */
+function sizesButton(shown, redraw) {
+  const show = () => read(shown, redraw, addSizes);
+  return html`<button type="button" class="quiet" aria-disabled=${shown.isReading} @click=${show}>
+    Sizes
+  </button>`;
 }
 
 /**
