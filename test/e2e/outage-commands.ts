@@ -15,6 +15,7 @@ export const commandCases: Readonly<Record<string, Partial<Record<CommandNeed, s
   put: { all: ["BADa 1", "BADa @large"], nothing: ["GOODa 1"], some: ["GOODb @large"] },
   get: { all: ["BADa", "BADa --wait 50s"], nothing: ["BADkept --stale"] },
   ls: { all: ["", "--count"], nothing: ["GOOD"] },
+  du: { all: [""], nothing: ["GOOD"] },
   incr: { all: ["BADa"] },
   cas: { all: ["BADa none 1"] },
   txn: { all: ["txn.json"] },

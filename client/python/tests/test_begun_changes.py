@@ -31,7 +31,7 @@ CHANGES = {
     "requeue": lambda client, p: client.requeue(p + "q/", p + "other/"),
 }
 #: These methods read, wait or close.
-OTHERS = "get list count watch lock holder take work queue jobs download close"
+OTHERS = "get list count sizes watch lock holder take work queue jobs download close"
 #: The changes of a job. A lock has only the first one.
 ENDS = {
     "release": lambda job: job.release(),
