@@ -10,7 +10,7 @@ import {
 } from "../commands/commands.ts";
 import { decodeStoredRecord, groupOf, type StoredRecord } from "./keys/key-record.ts";
 import type { KeyTable } from "./keys/key-table.ts";
-import { sumSizes } from "./keys/key-sizes.ts";
+import { SizeSum } from "./keys/key-sizes.ts";
 import { endOfPrefix, keyAfter, latin1Of } from "../disk/key-ranges.ts";
 import { decodeHolder, decodeStoredLock } from "./locks/lock-row.ts";
 import { lockView, type LockTable } from "./locks/lock-table.ts";
@@ -220,14 +220,15 @@ export class KeyQueries {
       return { type: "expired", ...asOf };
     }
     if (query.mode === "count") {
-      const counted = await this.#count(query, earlier);
+      const sum = query.sizes && new SizeSum(query);
+      if (sum) {
+        await this.#eachKey(query, earlier, overdue, sum.add);
+      }
+      const counted = sum ? sum.counted : await this.#count(query, earlier);
       return { type: "scan", items, more: counted.next !== null, counted, ...asOf };
     }
-    const reverse = query.mode === "reverse";
-    const direction = reverse ? -1 : 1;
-    earlier.sort((a, b) => direction * Buffer.compare(b.key, a.key));
     let bytes = 0;
-    const add = (key: Uint8Array, record: StoredRecord): boolean => {
+    const ending = await this.#eachKey(query, earlier, overdue, (key, record) => {
       const item = this.#item(key, record, query);
       bytes += item.key.length + item.record.value.length + (item.group?.length ?? 0);
       const fits = items.length === 0 || (items.length < limit && bytes <= bytesMax);
@@ -235,7 +236,26 @@ export class KeyQueries {
         items.push(item);
       }
       return fits;
-    };
+    });
+    return ending === "lost"
+      ? { type: "expired", ...asOf }
+      : { type: "scan", items, more: ending === "more", ...asOf };
+  }
+
+  /**
+   * Passes the keys of a range to `add` in their order, until it refuses one. Those of `earlier`
+   * are as they were before their change. A count reads no values from payload files.
+   */
+  async #eachKey(
+    query: ScanQuery,
+    earlier: ChangeEvent[],
+    overdue: OverdueKeys,
+    add: (key: Uint8Array, record: StoredRecord, unreadBytes?: number) => boolean,
+  ): Promise<"more" | "end" | "lost"> {
+    const { start, end, limit, mode } = query;
+    const direction = mode === "reverse" ? -1 : 1;
+    const headsOnly = mode === "count";
+    earlier.sort((a, b) => direction * Buffer.compare(b.key, a.key));
     let isLost = false;
     /** Adds the earlier keys before `key`, and then that key as it was. Null: all that are left. */
     const addUpTo = (row: StateRow | null): boolean => {
@@ -245,14 +265,14 @@ export class KeyQueries {
           break;
         }
         earlier.pop();
-        const change = query.keysOnly ? next : withPrevious(next);
+        const change = query.keysOnly || headsOnly ? next : withPrevious(next);
         if (change === null) {
           isLost = true;
           return false;
         }
-        const { key, previous } = change;
+        const { key, previous, unread } = change;
         const isAbsent = previous === null || overdue.wasHidden(change);
-        const fits = isAbsent || add(key, this.#withPresentGroup(key, previous));
+        const fits = isAbsent || add(key, this.#withPresentGroup(key, previous), unread?.length);
         if (!fits || order === 0) {
           return fits;
         }
@@ -261,11 +281,11 @@ export class KeyQueries {
         return true;
       }
       const record = decodeStoredRecord(row.body);
-      return overdue.hides(row.key, record) || add(row.key, record);
+      return overdue.hides(row.key, record) || add(row.key, record, row.tailBytes);
     };
-    const range = { table: stateTable.keys, start, end, limit, reverse };
+    const range = { table: stateTable.keys, start, end, limit, reverse: direction < 0, headsOnly };
     const more = (await this.#eachRow(range, addUpTo)) || !addUpTo(null);
-    return isLost ? { type: "expired", ...asOf } : { type: "scan", items, more, ...asOf };
+    return isLost ? "lost" : more ? "more" : "end";
   }
 
   /** Adds whether the keys that an answer covers have changed after `since`. */
@@ -292,9 +312,6 @@ export class KeyQueries {
   async #count(query: ScanQuery, earlier: readonly ChangeEvent[]): Promise<RangeCount> {
     const { start, end, limit, bytesMax } = query;
     const isVisible = this.#tables.arcs.visible();
-    if (query.sizes !== undefined) {
-      return sumSizes(this.#store, query, earlier, isVisible);
-    }
     const changed = new Set(earlier.map(({ key }) => latin1Of(key)));
     const keyOf = (name: string): Uint8Array => Buffer.from(name, "latin1");
     const counts = (name: string): boolean =>
@@ -429,6 +446,7 @@ export class KeyQueries {
       readonly end: Uint8Array | null;
       readonly limit: number;
       readonly reverse?: boolean;
+      readonly headsOnly?: boolean;
     },
     take: (row: StateRow) => boolean,
   ): Promise<boolean> {
@@ -436,6 +454,7 @@ export class KeyQueries {
     let count = Math.min(rowsPerStep, range.limit + 1);
     const scan = this.#store.scan(range.table, range.start, range.end, isVisible, {
       reverse: range.reverse === true,
+      headsOnly: range.headsOnly === true,
     });
     try {
       for (;;) {

@@ -89,6 +89,17 @@ describe("an overdue key behind a backlog", () => {
       ]);
       assert.deepEqual(await keysIn(each), ["last"]);
       assert.deepEqual(await keysIn(each, { start: bytes(""), mode: "reverse" }), ["last"]);
+      const sizes = { delimiter: bytes(""), skip: 0, folderBytesMax: 0 };
+      const sizing = {
+        start: key,
+        end: null,
+        limit: 999,
+        bytesMax: 2 ** 20,
+        keysOnly: true,
+        sizes,
+      };
+      const { counted } = await machine.query({ type: "scan", mode: "count", ...sizing });
+      assert.equal(counted.count, 1);
       assert.deepEqual(await machine.freeKeys(key, 1, () => true), []);
       const { verdict } = machine.query({ type: "txn_judge", part: transaction([], [exists]) });
       assert.deepEqual(verdict.holds, [false]);

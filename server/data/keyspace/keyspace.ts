@@ -3,8 +3,7 @@ import type { Revision, ShardId } from "../../../cluster/types.ts";
 import type { IdempotencyKey } from "../../../storage/commands/commands.ts";
 import type { Query, QueryResultOf } from "../../../storage/commands/queries.ts";
 import { isRestoring } from "../../../storage/commands/restore-commands.ts";
-import { upgradeFirst } from "../../../storage/meta/meta-tables.ts";
-import { type ErrorCode, ServiceError } from "../../base/api/errors.ts";
+import { type ErrorCode, ServiceError, upgradePending } from "../../base/api/errors.ts";
 import { mayCreateLongKey, requireStored } from "./long-keys.ts";
 import type {
   Consistency,
@@ -256,7 +255,7 @@ export class Keyspace {
   async sizes(request: ScanRequest, call: Call): Promise<CountPage> {
     await this.#gatekeeper.readiness.wait(call.context());
     if (!hasFeature(this.#gatekeeper.map.featureLevel, "sizes")) {
-      throw new ServiceError("upgrade_pending", upgradeFirst);
+      throw upgradePending("a count of sizes");
     }
     const sizesBy = request.delimiter ?? new Uint8Array(0);
     const range = { ...request, ...rangeOf(request.prefix, request.start, request.end), sizesBy };
