@@ -371,7 +371,7 @@ function declareReplicas(declare: MetricDeclarations<ScrapeState>) {
     ),
     deadlineBytes: perReplica(
       "deadline_bytes",
-      "Memory of the deadlines of keys, locks and TTL groups.",
+      "Memory of the deadlines of locks, claims and TTL groups.",
       (each) => dataOf(each)?.deadlineBytes ?? 0,
     ),
   };
