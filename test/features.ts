@@ -62,7 +62,7 @@ export const features: Readonly<Record<string, Feature>> = {
   },
   adapters: { pattern: /adapters/, gate: ["client/adapters/libraries"] },
   testing: { pattern: /^client\/testing/, gate: ["client/testing"] },
-  typescript: { pattern: /^client\//, gate: ["client/applications"] },
+  typescript: { pattern: /^client\//, gate: ["client/applications", "client/data-model"] },
   python: { pattern: /python/, gate: ["python/python"] },
   dashboard: { pattern: /dashboard|page\b|pages\b|sign-in/, gate: ["e2e/dashboard"] },
   monitoring: { pattern: /^ops\/|^health\//, gate: ["ops/deploy", "health/limit-reached"] },
