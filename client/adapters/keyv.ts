@@ -15,7 +15,6 @@ import {
   type AdapterOptions,
 } from "./shared.ts";
 import { Flights, type PendingCall } from "./flights.ts";
-import { givingUpAtOverload } from "./overload.ts";
 
 type Client = Pick<FlotillaClient, "get" | "put" | "delete" | "deletePrefix" | "list">;
 
@@ -77,10 +76,10 @@ export class KeyvFlotilla {
     if (timeoutMs === 0) {
       throw new RangeError("the timeout of the store must be above 0");
     }
-    this.#client = givingUpAtOverload(client, timeoutMs);
     this.#prefix = prefixOf(options, "cache/");
     this.#flights = new Flights(client, (key, calls) => this.#run(key, calls), keysMax);
     this.#breaker = new CircuitBreaker(client, timeoutMs);
+    this.#client = this.#breaker.observing(client);
   }
 
   /**

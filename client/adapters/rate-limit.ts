@@ -11,7 +11,6 @@ import {
   type Callback,
 } from "./shared.ts";
 import { Flights, type PendingCall } from "./flights.ts";
-import { givingUpAtOverload } from "./overload.ts";
 
 type Client = Pick<FlotillaClient, "get" | "increment" | "txn">;
 
@@ -68,9 +67,9 @@ export function rateLimitStore(
   checkArguments(client, ["get", "increment", "txn"], options);
   const prefix = prefixOf(options, "rate-limits/");
   const names = new Set<string>();
-  const impatient = givingUpAtOverload(client);
-  const flights = new Flights<Call, Count>(client, (key, calls) => run(impatient, key, calls));
   const breaker = new CircuitBreaker(client);
+  const observed = breaker.observing(client);
+  const flights = new Flights<Call, Count>(client, (key, calls) => run(observed, key, calls));
   return class Store implements RateLimitStore {
     readonly #settings: Settings;
     readonly #name: string;

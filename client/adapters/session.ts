@@ -17,7 +17,6 @@ import {
   type Callback,
 } from "./shared.ts";
 import { Flights, type PendingCall } from "./flights.ts";
-import { givingUpAtOverload } from "./overload.ts";
 
 type Client = Pick<FlotillaClient, "get" | "put" | "cas" | "delete"> &
   Partial<Pick<FlotillaClient, "list" | "touch">>;
@@ -164,7 +163,7 @@ class Sessions {
 
   constructor(client: Client, options: SessionStoreOptions) {
     checkArguments(client, ["get", "put", "cas", "delete"], options, ["prefix", "ttl"]);
-    this.#client = givingUpAtOverload(client);
+    this.#client = client;
     this.#flights = new Flights(client, (key, calls) => this.#runBatch(key, calls));
     this.#prefix = prefixOf(options, "sessions/");
     this.#ttlMs = milliseconds(options.ttl ?? "1d");

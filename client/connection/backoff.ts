@@ -18,15 +18,6 @@ const acceptedMsMin = 1000;
 /** The pauses of a watch or a waiting request while all nodes are at their limits. */
 const fullPauseMs = { min: 500, max: 8000 };
 
-/** A key of `HiddenOptions`. All copies of the package share it, and older ones ignore it. */
-export const givesUpOption: unique symbol = Symbol.for("flotilla.givesUp");
-
-/** The options of a call that only the adapters set. */
-export interface HiddenOptions {
-  /** Returns whether a failure ends the call early, once all nodes have been asked. */
-  readonly [givesUpOption]?: (failure: FailureDetails) => boolean;
-}
-
 /**
  * Returns between half and all of `ms`, so that clients that fail together do not retry together.
  */
@@ -102,7 +93,6 @@ export class Backoff {
   /** The end of the time for which the request may wait. Null if it does not wait. */
   readonly #waitEndMs: number | null;
   readonly #givesUp: ((failure: FailureDetails) => boolean) | null;
-  readonly #callGivesUp: ((failure: FailureDetails) => boolean) | undefined;
   /** Whether a node has said that the shard has stopped. */
   #hasMetOutage = false;
   /** Whether a failure of this round has been a reason to give up. */
@@ -117,15 +107,13 @@ export class Backoff {
   /** When the call last took a newer token. */
   #renewedMs: number | null = null;
 
-  /** For `givesUp`, see `Caller.givesUp`. For `callGivesUp`, see `HiddenOptions`. */
+  /** @param givesUp see `Caller.givesUp` */
   constructor(
     endpoints: Endpoints,
     waitEndMs: number | null = null,
     givesUp: ((failure: FailureDetails) => boolean) | null = null,
-    callGivesUp?: (failure: FailureDetails) => boolean,
   ) {
     this.#givesUp = givesUp;
-    this.#callGivesUp = callGivesUp;
     this.#endpoints = endpoints;
     this.#waitEndMs = waitEndMs;
   }
@@ -181,7 +169,7 @@ export class Backoff {
       return Infinity;
     }
     this.#wasFull ||= isAtCapacity(failure.code);
-    this.#isHopeless ||= this.#givesUp?.(failure) === true || this.#callGivesUp?.(failure) === true;
+    this.#isHopeless ||= this.#givesUp?.(failure) === true;
     if (this.#givesUp !== null && isOfOutage(failure) && this.#endpoints.unheard.length > 0) {
       this.#hasMetOutage = true;
       // This asks all addresses, in case the node is only cut off from the others.

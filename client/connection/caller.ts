@@ -17,7 +17,7 @@ import {
   type Duration,
   type Timer,
 } from "../base/time.ts";
-import { Backoff, givesUpOption, type HiddenOptions } from "./backoff.ts";
+import { Backoff } from "./backoff.ts";
 import { Cohorts, type Cohort } from "./cohort.ts";
 import { ClusterTransport } from "./cluster-transport.ts";
 import { AttemptTimeout, type CallBounds } from "./combining/attempt-limit.ts";
@@ -136,7 +136,10 @@ export interface ApiAnswer {
   header(name: string): string | null;
 }
 
-type AllOptions = WriteOptions & HiddenOptions;
+/** An option that only the adapters set. It is like `Caller.onRetry`, for one call. */
+export const onRetryOption: unique symbol = Symbol.for("flotilla.onRetry");
+
+type AllOptions = WriteOptions & { readonly [onRetryOption]?: (failure: FailureDetails) => void };
 
 /** The facts about a call that outlast its attempts. */
 interface CallState {
@@ -335,7 +338,7 @@ export class Caller {
     let signal = options.signal ?? undefined;
     const signals = (): AbortSignal[] => (signal === undefined ? [closing] : [signal, closing]);
     const waitEndMs = request.waitMs ? now() + request.waitMs : null;
-    const backoff = new Backoff(this.endpoints, waitEndMs, this.givesUp, options[givesUpOption]);
+    const backoff = new Backoff(this.endpoints, waitEndMs, this.givesUp);
     const choose = () => backoff.choose(request.key ?? null, request.isLocal);
     let mayCombine = this.combines && request.combine !== undefined;
     let failure: FailureDetails | null = null;
@@ -386,6 +389,7 @@ export class Caller {
         throw errorOf(call, failure);
       }
       this.onRetry?.(failure);
+      options[onRetryOption]?.(failure);
       await pause(pauseMs, signals());
       // In a busy program, the pause can last much longer.
       if (now() >= lastStartMs(0)) {

@@ -3,23 +3,22 @@ import { describe, test, type TestContext } from "node:test";
 import { promisify } from "node:util";
 import { KeyvFlotilla } from "../../../client/adapters/keyv.ts";
 import { rateLimitStore } from "../../../client/adapters/rate-limit.ts";
-import { fastifySessionStore } from "../../../client/adapters/session.ts";
 import { Flotilla } from "../../../client/index.ts";
 import { ServiceError } from "../../../server/base/api/errors.ts";
 import { startServer } from "../../server/support.ts";
+import { until } from "../../support/eventually.ts";
 import { limits } from "../../support/limits.ts";
 
-const refused = { code: "overloaded", applied: "no" };
+const refused = { code: "overloaded", applied: "unknown" };
 
 /** Starts a node that refuses the next `node.refusals` writes. Its client would retry for long. */
 async function start(context: TestContext) {
   const server = await startServer();
   const client = new Flotilla({ endpoints: (await server.listen()).url, timeout: "1m" });
-  const node = { refusals: 0, attempts: 0 };
+  const node = { refusals: 0 };
   server.service.intercept = (_, { type }) => {
     if (type !== "get" && node.refusals > 0) {
       node.refusals -= 1;
-      node.attempts += 1;
       throw new ServiceError("overloaded", "planted", { retryAfterMs: 1000 });
     }
   };
@@ -38,12 +37,8 @@ const adapters: Readonly<Record<string, (client: Flotilla) => Calls>> = {
     const store = new KeyvFlotilla(client.within("shop/"));
     return { write: (key) => store.set(key, "v", 60_000), read: (key) => store.get(key) };
   },
-  "a session store": (client) => {
-    const store = fastifySessionStore(client);
-    return { write: (id) => promisify(store.set)(id, {}), read: promisify(store.get) };
-  },
   "a rate limit": (client) => {
-    const store = new (rateLimitStore(client))({ max: 5, timeWindow: 60_000 });
+    const store = new (rateLimitStore(client))({ max: 5, timeWindow: 60_000, skipOnError: true });
     const read = promisify(store.read.bind(store));
     return {
       write: promisify((key: string, done: (error: Error | null) => void) =>
@@ -63,26 +58,22 @@ describe("while a node refuses writes", { concurrency: true, timeout: limits.set
       await write("old");
       node.refusals = Infinity;
       await assert.rejects(write("first"), refused);
-      node.attempts = 0;
       await assert.rejects(write("second"), refused);
-      assert.equal(node.attempts, 1);
       assert.ok(await read("old"));
-      assert.ok(!(await read("second")));
       node.refusals = 0;
-      await write("second");
-      assert.ok(await read("second"));
+      await until("the write has arrived", async () => Boolean(await read("second")));
     });
   }
 
-  test("deletions and the program's own calls keep trying", async (context) => {
+  test("a cache keeps no old value, although its calls have given up", async (context) => {
     const { client, node } = await start(context);
     const store = new KeyvFlotilla(client, { timeout: 200 });
-    await store.set("old", "v");
+    await Promise.all([store.set("replaced", "old"), store.set("deleted", "old")]);
     node.refusals = Infinity;
-    await assert.rejects(store.set("new", "v"), refused);
-    node.refusals = 2;
-    assert.equal(await store.delete("old"), true);
-    node.refusals = 2;
-    await client.put("own", "v");
+    await assert.rejects(store.set("replaced", "new"), refused);
+    await assert.rejects(store.delete("deleted"), refused);
+    node.refusals = 0;
+    await store.disconnect();
+    assert.deepEqual([await store.get("replaced"), await store.get("deleted")], ["new", undefined]);
   });
 });
