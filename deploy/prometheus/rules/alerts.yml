@@ -436,8 +436,8 @@ groups:
           description: "`flotilla status` names the nodes."
           runbook: '{{ or $externalLabels.flotilla_url "http://localhost:8080" | reReplaceAll "/$" "" }}/docs/troubleshooting.md#flotillawritesstalled'
       - alert: FlotillaLimitReached
-        expr: max by (job, namespace, cluster) (flotilla_health_findings{code="limit_reached"}) > 0
-        for: 1m
+        expr: max by (job, namespace, cluster) (max_over_time(flotilla_health_findings{code="limit_reached"}[1m])) > 0
+        for: 2m
         labels:
           severity: critical
         annotations:

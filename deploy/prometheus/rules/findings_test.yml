@@ -155,16 +155,16 @@ tests:
               summary: "Shards store no writes, because disks hang"
               description: "`flotilla status` names the nodes."
               runbook: http://localhost:8080/docs/troubleshooting.md#flotillawritesstalled
-  - name: limit_reached fires on any node after 1m, and ends with the finding
-    interval: 1m
+  - name: limit_reached fires on any node after 2m, also if the finding comes and goes
+    interval: 20s
     input_series:
       - series: flotilla_health_findings{job="flotilla",instance="n1",code="limit_reached"}
-        values: 0 1x3 0x5
+        values: 0 0 0 1 0 1 0 1 0 1 0 0x12
       - series: flotilla_health_findings{job="flotilla",instance="n2",code="limit_reached"}
-        values: 0x10
+        values: 0x22
     alert_rule_test:
-      - { eval_time: 90s, alertname: FlotillaLimitReached }
-      - eval_time: 2m
+      - { eval_time: 2m, alertname: FlotillaLimitReached }
+      - eval_time: 3m
         alertname: FlotillaLimitReached
         exp_alerts:
           - exp_labels: { job: flotilla, severity: critical }
