@@ -292,11 +292,6 @@ export class StateStore {
     return { id: stateRowId(rowKey), key: rowKey, record: null };
   }
 
-  /** Like `find`, without a search. The caller must be sure that the row has this content. */
-  known<T>(table: number, key: Uint8Array, write: Field<T>["write"], value: T): FoundRow {
-    return encodeRow(this.absent(table, key), write, value, null);
-  }
-
   /**
    * Returns the size of the row's sealed record in bytes, or 0 if the row does not exist.
    *

@@ -233,3 +233,30 @@ test("a standby converts its deadlines without counting the time in which they s
   assert.equal(shard.machine.get(bytes("k")).expiresInMs, 40_000);
   assert.ok(shard.machine.get(bytes("key/0")).expiresInMs >= 100_000);
 });
+
+test("an increment names no remaining time for a key that waits for its conversion", async () => {
+  const shard = await atLevel8();
+  shard.apply([{ ...plain(make.put("counter", "1", { ttlMs: 60_000 })), level: 8 }]);
+  shard.clusterLevel = 9;
+  shard.run(make.put("raises the level", ""));
+  const old = shard.run(make.increment("counter", 1n));
+  const fresh = shard.run(make.increment("new", 1n, { ttlMs: 60_000 }));
+  assert.deepEqual([old.expiresInMs, fresh.expiresInMs], [undefined, 60_000]);
+});
+
+test("a job starts at its time of day after the wall clock was far ahead for one tick", async () => {
+  let wallMs = Date.UTC(2030, 0);
+  const shard = await ShardHarness.create({ deadlines: { wallClock: () => wallMs } });
+  const at = (ms: number) => ({ job: { ...newJob, delayMs: ms, atMs: wallMs + ms } });
+  shard.apply(many(2000, (number) => make.put(`far/${number}`, "", at(3_600_000))));
+  await shard.lead(1000);
+  wallMs += 86_400_000;
+  shard.machine.dueCommands(256, shard.term, "prompt");
+  wallMs -= 86_400_000;
+  await shard.persist();
+  await shard.lead(2000);
+  shard.run(make.put("near", "", at(5000)));
+  wallMs += 6000;
+  await shard.lead(8000);
+  assert.ok(!shard.machine.get(bytes("near")).job?.delayMs);
+});

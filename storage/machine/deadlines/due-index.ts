@@ -82,6 +82,8 @@ export class DueIndex {
   #counts = { life: 0, delay: 0, wall: 0 };
   #isChanged = false;
   #windows = newWindows();
+  /** The time of day at the last call of `readAhead`. */
+  #wallMs = 0;
 
   constructor(options: DueIndexOptions) {
     this.#options = options;
@@ -93,15 +95,15 @@ export class DueIndex {
     return this.#counts.life + this.#counts.delay + this.#counts.wall;
   }
 
-  /** Replaces a row of a key. The record knows its old content, so this reads nothing. */
+  /** Replaces a row of a key. The old one can be missing if an operator has accepted wrong rows. */
   replace(key: Uint8Array, before: DueTime | null, after: DueTime | null): void {
     const { store, deadlines, owns } = this.#options;
     if (before !== null) {
-      const { clock, revision } = before;
-      const rowKey = rowKeyOf(clock, before.dueMs, key);
-      store.delete(store.known(stateTable.dueIndex, rowKey, revisionField.write, revision));
+      const { clock, dueMs } = before;
+      const row = store.find(stateTable.dueIndex, rowKeyOf(clock, dueMs, key));
+      store.delete(row);
       deadlines.remove({ kind: kindOf(clock), key, owner: "" });
-      this.#counts[clock] -= 1;
+      this.#counts[clock] = Math.max(0, this.#counts[clock] - Number(row.record !== null));
       this.#isChanged = true;
     }
     if (after !== null) {
@@ -127,6 +129,11 @@ export class DueIndex {
 
   /** Begins to read the rows that are due soon. Reports each read that has failed. */
   readAhead(now: Readings, onFailed: (error: Error) => void): void {
+    if (now.wall < this.#wallMs - aheadMs) {
+      // Otherwise the copies of far jobs could fill the window for hours.
+      this.rewind();
+    }
+    this.#wallMs = now.wall;
     for (const clock of indexClocks) {
       const window = this.#windows[clock];
       const { next: from, read, failure } = window;

@@ -242,10 +242,9 @@ export class KeyTable {
       return record;
     }
     const id = groupOf(record);
-    const expiresInMs =
-      id === null
-        ? restOf(record.dueMs ?? Infinity, time.lifeMs, record.ttlMs)
-        : groups().restOf(id, time.lifeMs);
+    // The state lacks the time of a key that waits for its conversion.
+    const own = record.dueMs === null ? null : restOf(record.dueMs, time.lifeMs, record.ttlMs);
+    const expiresInMs = id === null ? own : groups().restOf(id, time.lifeMs);
     return expiresInMs === null ? record : { ...record, expiresInMs };
   }
 

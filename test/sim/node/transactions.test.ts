@@ -84,7 +84,7 @@ function comparable(result: Awaited<ReturnType<typeof send>>): string {
     result.type === "transaction" &&
     result.results.some((each) => (each.type === "delete" ? each.deleted : each.type !== "get"));
   return JSON.stringify(result, (name, each: unknown) =>
-    /revision$/i.test(name)
+    /revision$|^(dueMs|delay|expiresInMs)$/i.test(name)
       ? name !== "deadlineRevision" && changes && each === result.revision
         ? true
         : undefined
