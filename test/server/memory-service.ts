@@ -282,7 +282,8 @@ export class MemoryService implements ClusterService {
 
   watch(request: WatchRequest): WatchStream {
     const machines = new Map([...this.#shards].map(([id, { machine }]) => [id, machine]));
-    return watchMachines(machines, this.#listeners, request);
+    const signal = AbortSignal.any([request.signal, request.lost ?? request.signal]);
+    return watchMachines(machines, this.#listeners, { ...request, signal });
   }
 
   cluster(): ClusterView {

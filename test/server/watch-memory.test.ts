@@ -5,6 +5,7 @@ import { ServiceError } from "../../server/base/api/errors.ts";
 import type { HeldPart } from "../../server/base/api/service.ts";
 import { decodeAnswer, encodePoll } from "../../server/data/watch/codec.ts";
 import { firstPosition } from "../../server/data/watch/positions.ts";
+import { until } from "../support/eventually.ts";
 import { bytes, make } from "../support/shard-harness.ts";
 import { WatchNodes } from "./watch-nodes.ts";
 
@@ -30,11 +31,12 @@ class TightPart implements HeldPart {
 }
 
 /** Starts a watch of the state on a node without a replica. */
-async function remoteWatch(context: TestContext, reserveBytes = 0) {
+async function remoteWatch(context: TestContext, reserveBytes = 0, more = {}) {
   const all = await WatchNodes.create({ nodes: 2, shards: 1, holders: () => [1], reserveBytes });
   context.after(() => all.stop());
   const part = new TightPart();
-  const stream = all.node(0).watch({ initial: true, part: () => part, signal: context.signal });
+  const request = { initial: true, part: () => part, signal: context.signal, ...more };
+  const stream = all.node(0).watch(request);
   const items = stream[Symbol.asyncIterator]();
   const next = async (): Promise<string> => {
     const result = await items.next();
@@ -52,6 +54,23 @@ describe("the memory of a watch", { timeout: 60_000 }, () => {
     assert.equal(scan.mock.callCount(), 2);
     assert.equal(part.bytes, largeBytes);
     assert.deepEqual([await next(), await next(), part.bytes], ["filler", "synced", 0]);
+  });
+
+  test("a watch that waits for its client holds no change from another node", async (t) => {
+    let room: Promise<void> | null = null;
+    const { all, part, next } = await remoteWatch(t, 0, { room: () => room });
+    assert.equal(await next(), "synced");
+    all.write(make.put("a", large));
+    assert.deepEqual([await next(), await next()], ["change", "filler"]);
+    assert.ok(part.bytes > 0);
+    const gate = Promise.withResolvers<void>();
+    room = gate.promise;
+    const later = next();
+    await until("the memory is free", () => part.bytes === 0);
+    all.write(make.put("b", "1"));
+    room = null;
+    gate.resolve();
+    assert.equal(await later, "change");
   });
 
   test("a large change from another node counts until the reader has it", async (t) => {

@@ -244,6 +244,8 @@ export interface WatchRequest {
   readonly initial: boolean;
   readonly wantPrevious: boolean;
   readonly signal: AbortSignal;
+  /** Ends the watch like `signal`. A combination of the two would cost each watch a kilobyte. */
+  readonly lost?: AbortSignal;
   /**
    * Returns a counter for the memory of items that wait for the reader. Watches by the node itself
    * and long polls leave it out.
@@ -254,6 +256,11 @@ export interface WatchRequest {
    * at once. Watches by the node itself leave it out.
    */
   readonly nextSlice?: () => Promise<void> | null;
+  /**
+   * Resolves when the client has room for more, or returns null if it has. The watch asks before
+   * each page and each round of changes, so it holds neither while it waits.
+   */
+  readonly room?: () => Promise<void> | null;
 }
 
 /** The items of a watch. The stream ends when the node stops. */

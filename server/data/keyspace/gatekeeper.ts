@@ -264,7 +264,7 @@ export class Gatekeeper {
       check: (principal) => authorizeWatch(principal, filter),
     };
     return this.checker.runWatch(rule, context, (lost) =>
-      this.#options.watches.watch({ ...request, signal: AbortSignal.any([request.signal, lost]) }),
+      this.#options.watches.watch({ ...request, lost }),
     );
   }
 }

@@ -6,7 +6,7 @@ import { exactKeysOf } from "./filter.ts";
 import type { WatchHub } from "./hub.ts";
 import { lastMoveOf, remembersSince, type WatchedMove } from "./moves.ts";
 import { positionAt } from "./positions.ts";
-import { type FeedReadOptions, ShardFeed } from "./shard-feed.ts";
+import { type FeedReadOptions, ShardFeed, type ShardFeedOptions } from "./shard-feed.ts";
 
 interface FeedSetOptions {
   readonly access: WatchReader;
@@ -45,6 +45,7 @@ export class FeedSet {
   /** Set while the state is being sent. Shards without sent keys then need no feed. */
   observer: StateObserver | null = null;
   readonly #options: FeedSetOptions;
+  readonly #feedOptions: ShardFeedOptions;
   readonly #feeds = new Map<ShardId, ShardFeed>();
   #passed = 0;
   /** The last map whose moves have all been passed. */
@@ -58,7 +59,9 @@ export class FeedSet {
   #isClosed = false;
 
   constructor(options: FeedSetOptions) {
+    const { access, wanted, wake, held } = options;
     this.#options = options;
+    this.#feedOptions = { access, wanted, wake, held, barrier: (feed) => this.#barrierOf(feed) };
   }
 
   get all(): Iterable<ShardFeed> {
@@ -324,11 +327,9 @@ export class FeedSet {
   }
 
   #newFeed(shard: ShardId): ShardFeed {
-    const { access, hub, wanted, wake, held } = this.#options;
     if (!this.#isClosed && !this.#awaited.has(shard)) {
-      this.#awaited.set(shard, hub.awaitShard(shard));
+      this.#awaited.set(shard, this.#options.hub.awaitShard(shard));
     }
-    const barrier = (feed: ShardFeed): number => this.#barrierOf(feed);
-    return new ShardFeed({ shard, wanted, access, wake, barrier, held: () => held(shard) });
+    return new ShardFeed(shard, this.#feedOptions);
   }
 }

@@ -78,6 +78,7 @@ export class MergedStream implements ChangeSink, WatchStream {
     this.#options = options;
     this.#feeds = this.#newFeeds();
     options.request.signal.addEventListener("abort", this.#onAbort, { once: true });
+    options.request.lost?.addEventListener("abort", this.#onAbort, { once: true });
   }
 
   [Symbol.asyncIterator](): AsyncIterator<WatchItem> {
@@ -153,6 +154,10 @@ export class MergedStream implements ChangeSink, WatchStream {
     try {
       yield* this.#begin();
       while (this.#interruption !== "ended") {
+        if (this.#pauses()) {
+          await this.#woken();
+          continue;
+        }
         if (this.#interruption === "reset") {
           yield this.#reset();
         }
@@ -205,6 +210,16 @@ export class MergedStream implements ChangeSink, WatchStream {
     this.#lastTold = after ?? nowhere;
   }
 
+  /** Returns whether the watch must wait for its client. If so, it leaves its memory to others. */
+  #pauses(): boolean {
+    const room = this.#options.request.room?.() ?? null;
+    if (room !== null) {
+      [...this.#feeds.all].forEach((feed) => feed.dropChunk());
+      void room.then(() => this.#wake());
+    }
+    return room !== null;
+  }
+
   /** Restarts with the current shards. Returns the item that makes the reader drop its state. */
   #reset(): WatchItem {
     this.#feeds.close();
@@ -223,10 +238,12 @@ export class MergedStream implements ChangeSink, WatchStream {
       access,
       feeds: this.#feeds,
       held: () => this.#held("page"),
+      released: () => this.#options.reserve.released(),
       isInterrupted: () => this.#interruption !== null,
       follow: (layout) => this.#follow(layout),
       sendChanges: (...what) => this.#sendChanges(...what),
       sendRecords: (events) => this.#sendRecords(events),
+      pauses: () => this.#pauses(),
       woken: () => this.#woken(),
       onPage: (failed) => (this.#unread = failed),
     }).sendState();

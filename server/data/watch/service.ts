@@ -123,6 +123,7 @@ export class WatchService {
     for (const stream of [...this.#streams]) {
       stream.end();
     }
+    this.#reserve.wakeAll();
     this.#polls.stop();
     this.wakeups.stop();
   }
@@ -142,6 +143,7 @@ export class WatchService {
         return known.get(shard) === true;
       };
       this.#polls.checkHealth(isCurrent);
+      this.#reserve.wakeAll();
       // Count checks instead of measuring time, so that a pause of this process fails no watch.
       this.#streams.forEach((stream) => stream.checkHealth(isCurrent, stallMs / healthCheckMs));
       if (this.#streams.size + this.#polls.waitingCount > 0) {

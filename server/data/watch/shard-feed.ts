@@ -16,14 +16,14 @@ import { decodeAnswer, encodePoll, type WatchAnswer } from "./codec.ts";
 import { lastMoveOf, movesOf, type ShardMoves } from "./moves.ts";
 import { firstPosition, indexNeeded, positionAt } from "./positions.ts";
 
-interface ShardFeedOptions {
-  readonly shard: ShardId;
+/** The parts that all feeds of a watch share. */
+export interface ShardFeedOptions {
   readonly wanted: WantedChanges;
   readonly access: WatchReader;
   /** Called when the next call of `take` may return something new. */
   readonly wake: () => void;
   /** Returns the counter of the memory for changes from other nodes. */
-  readonly held: () => HeldPart;
+  readonly held: (shard: ShardId) => HeldPart;
   /** Returns the last index that the feed may read now, given its `moves`. */
   readonly barrier: (feed: ShardFeed) => number;
 }
@@ -59,6 +59,7 @@ export const tail: FeedReadOptions = { isUrgent: false, until: Infinity };
 const unreachablePausesMax = 10;
 /** Time in which a feed tries all other replicas once, while the one here is cut off. */
 const roundMs = 1000;
+const noMoves: ShardMoves = [];
 
 /**
  * The changes of one shard for one watch, starting at a position. The feed reads them in chunks
@@ -80,7 +81,7 @@ export class ShardFeed {
   #held: HeldPart | null = null;
   /** Size of the chunk for which the client had no room. The next poll reserves it first. */
   #refusedBytes = 0;
-  #moves: ShardMoves = [];
+  #moves = noMoves;
   /** The task that runs in the background, or null. `waits` if it is a long poll. */
   #task: { readonly waits: boolean } | null = null;
   #isGone = false;
@@ -92,8 +93,8 @@ export class ShardFeed {
   /** The latest poll, until it has ended. */
   #poll: { readonly to: NodeId; readonly abandon: () => void } | null = null;
 
-  constructor(options: ShardFeedOptions) {
-    this.shard = options.shard;
+  constructor(shard: ShardId, options: ShardFeedOptions) {
+    this.shard = shard;
     this.#options = options;
   }
 
@@ -175,7 +176,7 @@ export class ShardFeed {
    */
   async seekNow(): Promise<boolean> {
     const { access } = this.#options;
-    this.#moves = [];
+    this.#moves = noMoves;
     const source = access.source(this.shard);
     if (
       source !== null &&
@@ -417,7 +418,7 @@ export class ShardFeed {
   /** Counts `bytes` instead of the previous chunk. Returns false if the client has no room. */
   #hold(bytes: number): boolean {
     this.dropChunk();
-    this.#held = bytes > uncountedBytesMax ? this.#options.held() : null;
+    this.#held = bytes > uncountedBytesMax ? this.#options.held(this.shard) : null;
     return (this.#held?.hold(bytes) ?? null) === null;
   }
 
@@ -439,7 +440,8 @@ export class ShardFeed {
     waitMs: number,
     members = this.#options.access.members(this.shard),
   ): Promise<(WatchAnswer & { readonly from: NodeId }) | null> {
-    const { access, wanted, shard } = this.#options;
+    const { shard } = this;
+    const { access, wanted } = this.#options;
     const connected = members.filter((member) => access.isReachable(member));
     const to = connected[this.#next % Math.max(1, connected.length)];
     if (to === undefined) {

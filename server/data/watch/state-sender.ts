@@ -16,6 +16,8 @@ export interface StateSenderOptions {
   readonly feeds: FeedSet;
   /** Returns the counter of the memory for the current page. */
   readonly held: () => HeldPart;
+  /** Resolves when there may be room for a page again. */
+  readonly released: () => Promise<void>;
   readonly isInterrupted: () => boolean;
   /** Passes the moves of a map, or interrupts the stream. Returns whether all have been passed. */
   readonly follow: (layout: KeyOwners) => boolean;
@@ -26,6 +28,8 @@ export interface StateSenderOptions {
     selects: (key: Uint8Array) => boolean,
   ) => AsyncGenerator<WatchItem, boolean>;
   readonly sendRecords: (events: readonly ChangeEvent[]) => Generator<WatchItem>;
+  /** Returns whether the client has no room for more. `woken` resolves when it has. */
+  readonly pauses: () => boolean;
   /** Resolves when a feed or the map may have something new. */
   readonly woken: () => Promise<void>;
   /** Called after each attempt to read a page: with its shard if that has failed, or with null. */
@@ -103,6 +107,10 @@ export class StateSender implements StateObserver {
     const pass = { shard, ranges: [...rangesOf(request.filter)], hasBegun: false, hasGaps: false };
     this.#pass = pass;
     while (!isInterrupted() && feeds.ownersIn(access.layout()).includes(shard)) {
+      if (this.#options.pauses()) {
+        await this.#options.woken();
+        continue;
+      }
       const hasTold = yield* this.#sendNextPage(pass);
       if (pass.ranges.length === 0) {
         if (!pass.hasGaps) {
@@ -138,7 +146,7 @@ export class StateSender implements StateObserver {
       // Hold nothing while waiting, so that the watches of a client cannot block each other.
       held().release();
       [...feeds.all].forEach((feed) => feed.dropChunk());
-      await access.pause(shard);
+      await (this.#lackedRoom ? this.#options.released() : access.pause(shard));
       return false;
     }
     yield* this.#catchUp(layout, { shard, index: page.appliedIndex });
