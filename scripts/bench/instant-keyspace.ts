@@ -6,6 +6,7 @@ import { Budget } from "../../server/base/budget/budget.ts";
 import { defaultConfig } from "../../server/base/config/config.ts";
 import { Keyspace } from "../../server/data/keyspace/keyspace.ts";
 import { QueueService } from "../../server/data/queues/queues.ts";
+import { StreamRelay } from "../../server/data/watch/relay.ts";
 import type { Router } from "../../server/routing/router.ts";
 import { systemTimers as timers } from "../../server/base/runtime/timers.ts";
 
@@ -36,6 +37,7 @@ export function instantKeyspace(access: AccessControl, answers: Pick<Router, "ex
     large: () => ({ upload: unused, stage: unused, check: unused, download: unused }),
     known: Promise.resolve(),
     watches: { watch: unused },
+    relay: new StreamRelay({ isReachable: unused, ask: unused }),
     locks: { acquire: unused },
     clusterId: () => "c1a5".repeat(8),
     ids: { issuer: [0, 0, 0], isUndone: () => false },

@@ -47,7 +47,7 @@ const watchProgressMs = 5_000;
  * `watchersMax` allows. For each of its watchers, a node sends one such request for each shard of
  * which it has no replica.
  */
-const watchPollsPerWatcher = 8;
+const watchPollsPerWatcher = 4;
 /** Time for each read of the count of a queue. */
 const censusPageMs = 2000;
 
@@ -86,6 +86,7 @@ export function buildData(
     coordinate: transactions.coordinate,
     known: meta.known,
     watches,
+    relay: watches.relay,
     locks: new LockRequests({ ...env, node: { router, watches }, identity: env }),
     access: core.access,
     budget: core.budget,

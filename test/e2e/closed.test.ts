@@ -34,7 +34,7 @@ const routes = {
     deleteLogin putLimit deleteLimit
   `),
   /** Each of their parts fails with `writes_closed`. */
-  parts: ["runBatch", "runCombined"],
+  parts: ["runBatch", "runCombined", "openWatchStream"],
   /** They fail with `cluster_refuses`. */
   frozen: ["putNamespace"],
   /** They describe or change the cluster itself, and are not refused for its closing. */
@@ -47,7 +47,7 @@ const routes = {
     restorePrefix loadNamespace planRecovery applyRecovery getAccess listRoles getRole listUsers
     getUser addLogin listNamespaces getNamespace deleteNamespace listNamespaceKeys watchCluster
     getLoadHistory startCompaction getCompaction getLiveness getReadiness getMetrics
-    listSlowRequests listHotKeys getHealth
+    listSlowRequests listHotKeys getHealth changeWatchStream
   `),
 };
 
@@ -108,7 +108,8 @@ test("a closed cluster", { timeout: limits.jobMs }, async (context) => {
     });
     // A stream about the cluster never ends.
     const isStream = answer.headers.get("content-type") === "text/event-stream";
-    const text = isStream ? String(await answer.body?.cancel()) : await answer.text();
+    const isEndless = isStream && method === "GET";
+    const text = isEndless ? String(await answer.body?.cancel()) : await answer.text();
     return { status: answer.status, headers: answer.headers, text };
   };
   const callEtcd = async (path: string, type: string, message: object) => {

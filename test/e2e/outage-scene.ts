@@ -62,7 +62,10 @@ async function send(url: string, token: string, [line, body = "", headers = {}]:
   let text = "";
   for await (const piece of answer.body ?? []) {
     text += Buffer.from(piece).toString();
-    if (isStream && (path === "/v1/events" || /^event: (synced|progress)$/m.test(text))) {
+    if (
+      isStream &&
+      (path === "/v1/events" || /^event: (synced|progress|error\nwatch: 1)$/m.test(text))
+    ) {
       break;
     }
   }

@@ -178,6 +178,12 @@ const keys: Record<string, readonly Case[]> = {
     all(({ wide }) => [`GET /v1/watch?prefix=${wide}`]),
     all(({ wide }) => [`GET /v1/watch?prefix=${wide}&initial=true`]),
   ],
+  openWatchStream: [
+    onKey(({ own }) => ["POST /v1/watch", { watches: [{ id: 1, query: `key=${own}&initial` }] }]),
+  ],
+  changeWatchStream: [
+    nothing(() => ["PATCH /v1/watch", { stream: "none", sequence: 1, watches: [] }], 404),
+  ],
   keepGroup: [own(({ own }) => [`PUT /v1/ttl-groups/${own}?ttl=1h`])],
   endGroup: [
     own(async ({ own, before }) => {

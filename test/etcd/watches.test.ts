@@ -6,7 +6,6 @@ import { createConnection } from "node:net";
 import { createInterface } from "node:readline";
 import { test } from "node:test";
 import { Etcd3 } from "etcd3";
-import { planMemory } from "../../server/base/config/memory-plan.ts";
 import { freePorts, startCluster } from "../support/cluster.ts";
 import { endOf, frameOf, openCall } from "./raw-calls.ts";
 
@@ -96,7 +95,7 @@ test("the default limit of memory ends no watch", async (context) => {
   });
 });
 
-test("a stream above the limit of watchers ends with a code after which clients resume", async (context) => {
+test("a stream above the limit of the node ends with a code after which clients resume", async (context) => {
   const etcdBasePorts = { default: await freePorts(1) };
   const flags = ["--memory-budget=512MiB"];
   const { cluster } = await startCluster(context, { nodes: 1, shards: 1, etcdBasePorts, flags });
@@ -113,8 +112,10 @@ test("a stream above the limit of watchers ends with a code after which clients 
     call.write(frame);
     return Promise.race([once(call, "data").then(() => "created"), endOf(call)]);
   };
-  for (let left = planMemory(512 * 2 ** 20).watchersMax; left > 0; left -= 100) {
-    assert.deepEqual(new Set(await Promise.all(numbers(100).map(watch))), new Set(["created"]));
+  const ends: string[] = [];
+  while (ends.every((end) => end === "created")) {
+    ends.push(...(await Promise.all(numbers(100).map(watch))));
   }
-  assert.match(await watch(0), /^14 .*5000 watches/);
+  assert.ok(ends.length > 5000, `${ends.length} streams`);
+  ends.forEach((end) => assert.match(end, /^created$|^14 .*watches and waits fill/));
 });

@@ -18,7 +18,7 @@ import { manyUploads } from "./cases/many-uploads.ts";
 import { missingRoutes } from "./cases/missing-routes.ts";
 import { queueTakers } from "./cases/queue-takers.ts";
 import { slowBodies } from "./cases/slow-bodies.ts";
-import { resumedWatches, slowWatchers } from "./cases/slow-watchers.ts";
+import { resumedWatches, slowWatchers, unreadSharedWatches } from "./cases/slow-watchers.ts";
 import { expiringValues, smallValues } from "./cases/small-values.ts";
 import { touchedValues } from "./cases/touched-values.ts";
 import { unfinishedBatches } from "./cases/unfinished-batches.ts";
@@ -46,6 +46,7 @@ export const hostileCases: readonly HostileCase[] = [
   slowBodies,
   slowWatchers,
   resumedWatches,
+  unreadSharedWatches,
   unreadStates,
   unreadScans,
   unreadPages,

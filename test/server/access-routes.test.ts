@@ -16,6 +16,7 @@ import { startServer, type TestServer } from "./support.ts";
 
 /** Routes that every user may use. Their answers contain no data about keys. */
 const forUsers = new Set([
+  "patch /v1/watch",
   "get /v1/access",
   "get /v1/cluster",
   "get /v1/cluster/tokens",
@@ -119,6 +120,8 @@ describe("the access rule of every route", () => {
             results.every(({ code }) => code === "forbidden"),
             `${route} as ${user}`,
           );
+        } else if (route === "post /v1/watch") {
+          assert.match(refused.payload, /error\nwatch: 1\n.*"status":403/, `${route} as ${user}`);
         } else if (route === "post /v1/combined") {
           assert.match(refused.payload, /^\{"part":0,"status":403,/, `${route} as ${user}`);
         } else {
@@ -130,8 +133,10 @@ describe("the access rule of every route", () => {
       // A restore needs a binary body and a meta shard. Here it can only get past the gate.
       const isDone = answer.statusCode >= 200 && answer.statusCode < 300;
       const isPastGate = answer.statusCode === 400 || answer.statusCode === 409;
-      // The example of a failed or finished job has the token of no claim.
-      const isLost = /^(patch|delete) \/v1\/queues/.test(route) && answer.statusCode === 412;
+      // The example of a failed or finished job has the token of no claim. No stream is open.
+      const isLost =
+        (/^(patch|delete) \/v1\/queues/.test(route) && answer.statusCode === 412) ||
+        (route === "patch /v1/watch" && answer.statusCode === 404);
       assert.ok(path.startsWith("/v1/restores") ? isPastGate : isDone || isLost, where);
     }
   });
@@ -334,7 +339,7 @@ describe("a node that cannot learn the newest users and roles", () => {
           "nobody",
           defaultRequest(path, method, operation),
         );
-        assert.equal(statusCode, /batch|combined/.test(route) ? 200 : 503, route);
+        assert.equal(statusCode, /batch|combined|post \/v1\/watch/.test(route) ? 200 : 503, route);
         assert.match(payload, method === "head" ? /^$/ : /"code":"no_leader"/, route);
       }
     }

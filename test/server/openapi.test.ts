@@ -63,7 +63,7 @@ describe("the API's description", () => {
         "DELETE /v1/jobs/{id}",
         "GET /v1/recovery/plan",
         "POST /v1/recovery/plans/{id}/apply",
-        "GET /v1/watch",
+        ...["GET", "POST", "PATCH"].map((method) => `${method} /v1/watch`),
         "GET /v1/restores/standby",
         "GET /v1/restores/switchover",
         "POST /v1/restores/switchover",
@@ -144,10 +144,11 @@ describe("the API's description", () => {
   test("every operation succeeds with its documented example, in the order of the page", async () => {
     const empty = await startServer({ loginIssuer: new Map([["corp", "https://corp.invalid"]]) });
     // The bodies of a restore are parts of a backup, which no example can show. Nor can an
-    // example know the token of a claim.
+    // example know the token of a claim, or the name of a stream.
     const all = operations().filter(
       ({ path, operation }) =>
-        !path.startsWith("/v1/restores") && !/^(failJob|finishKey)/.test(operation.operationId),
+        !path.startsWith("/v1/restores") &&
+        !/^(failJob|finishKey|changeWatch)/.test(operation.operationId),
     );
     for (const { path, method, operation } of all) {
       const request = defaultRequest(path, method, operation);

@@ -98,7 +98,7 @@ test("a further process has its own id, ports and files, and a part of the budge
   assert.partialDeepStrictEqual(settingsOfProcess(machine, place), {
     ...{ nodeId: "b.3", machine: "b", data: join("d", "processes", "3"), nodeTokenFile: "t.3" },
     ...{ httpPort: 8082, peerPort: 7082, httpAdvertise: "b:82", peerAdvertise: "[::1]:7082" },
-    ...{ memoryBudget: 2 * GiB, watchersMax: 20_000, rowCacheBytes: GiB / 16 },
+    ...{ memoryBudget: 2 * GiB, watchersMax: 40_000, rowCacheBytes: GiB / 16 },
     ...{ logDiskBytes: GiB / 4, backupFeedBytes: GiB / 4, join: place.join },
   });
   const { initialCluster, etcdListen } = settingsOfProcess(machine, place);
@@ -113,7 +113,7 @@ test("a further process has its own id, ports and files, and a part of the budge
 
 test("one process fits into its container, or warns that it does not", () => {
   const [usual, given] = [configOf("--processes=1"), configOf("--memory-budget=1000000000")];
-  const small = { memoryBudget: 0.75 * GiB, watchersMax: 7500 };
+  const small = { memoryBudget: 0.75 * GiB, watchersMax: 15_000 };
   assert.partialDeepStrictEqual(budgetsOf(usual, 1, 0.75 * GiB), small);
   assert.deepEqual({ ...usual, ...budgetsOf(usual, 1, 64 * GiB) }, usual);
   assert.deepEqual({ ...given, ...budgetsOf(given, 1, 0.75 * GiB) }, given);

@@ -524,6 +524,8 @@ export interface WritingOperation extends Entry {
 export function writingOperations(document: Document): readonly WritingOperation[] {
   const described = operationsOf(document)
     .filter(({ method }) => method !== "get" && method !== "head")
+    // A stream of watches stores nothing. watch-shared.test.ts repeats its changes.
+    .filter(({ path }) => path !== "/v1/watch")
     .map(({ operation: { operationId: id, parameters, description = "" } }) => ({
       id,
       namesHeader: parameters.some(({ name }) => name === "Idempotency-Key"),

@@ -34,6 +34,7 @@ const waits: Record<string, readonly (readonly [url: string, init?: RequestInit]
   ],
   "post /v1/queues": [["/v1/queues?key64=am9icy8&wait=60s", { method: "POST" }]],
   "get /v1/watch": [["/v1/watch"], ["/v1/watch?key=a&timeout=60s"]],
+  "post /v1/watch": [["/v1/watch", { method: "POST", body: '{"watches":[{"id":1,"query":""}]}' }]],
   "get /v1/events": [["/v1/events?timeout=60s"]],
   "get /v1/jobs/{id}": [["/v1/jobs/1", asEvents]],
 };

@@ -18,6 +18,7 @@ import { UploadCleanup } from "../../server/data/large/upload-cleanup.ts";
 import { largeLimits } from "../../server/data/large/large-limits.ts";
 import { QueueService } from "../../server/data/queues/queues.ts";
 import { Transfers } from "../../server/data/large/transfers.ts";
+import { StreamRelay } from "../../server/data/watch/relay.ts";
 
 /** The HTTP server of a node, with a `MemoryService` instead of a cluster. */
 export interface TestServer {
@@ -81,6 +82,7 @@ function partsOf(
     // Each command has one shard. test/e2e and test/sim cover the others.
     coordinate: () => null,
     watches: service,
+    relay: new StreamRelay({ isReachable: () => false, ask: () => Promise.resolve(null) }),
     clusterId: () => "c1a5".repeat(8),
     ids: { issuer: [1, 2, 36], isUndone: (issuer) => issuer.join() !== "1,2,36" },
     restore: () => service.restores.mark,

@@ -293,6 +293,18 @@ test("a watch pauses at the limit of bytes, and loses nothing", async (context) 
   assert.deepEqual(text.match(/(?<="key":")\w/g), ["a", "b", "c"]);
 });
 
+test("each watch of a stream costs one operation, and its events count", async (context) => {
+  const { shop, other, meter } = await scene(context, 2);
+  await other("PUT", "kv/a", "x".repeat(2000));
+  const watches = [1, 2, 3].map((id) => ({ id, query: "key=a&initial=true" }));
+  const { body } = await shop("POST", "watch?timeout=500ms", { watches });
+  assert.match(body, /watch: 3\ndata: .*"code":"rate_limited"/);
+  assert.deepEqual([meter.counts.operations, meter.counts.limited], [2, 1]);
+  assert.ok(meter.counts.outBytes > 4000);
+  const change = { stream: "none", sequence: 1, watches };
+  assert.equal((await shop("PATCH", "watch", change)).json().code, "no_such_stream");
+});
+
 test("rates cover the last seconds, and deleted users disappear", async (context) => {
   const { shop, usage, pass, access } = await scene(context, 10);
   const rates = [];

@@ -35,6 +35,7 @@ export const errorDefinitions = {
   no_such_user: refusal(404, "The cluster has no such user"),
   no_such_role: refusal(404, "The cluster has no such role"),
   no_such_job: refusal(404, "The cluster has no such job"),
+  no_such_stream: refusal(404, "There is no such stream of watches"),
   no_ttl_group: refusal(404, "There is no such TTL group"),
   queue_empty: refusal(404, "The queue has no free key", "retryable"),
   no_such_route: refusal(404, "There is no such route"),

@@ -64,7 +64,7 @@ export function planMemory(budgetBytes: number): MemoryPlan {
   return {
     heldBytesMax: part(192 * MiB),
     ownerBytesMax: part(96 * MiB),
-    watchersMax: part(10_000),
+    watchersMax: part(20_000),
     transfersMax: part(128),
     watchReserveBytes: part(8 * MiB),
     deadlineBytesMax: part(128 * MiB),

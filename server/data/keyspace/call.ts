@@ -295,9 +295,10 @@ export class Call {
 
   /**
    * Counts the call as a watcher instead of as a request in progress, because from now on it only
-   * waits. Throws when watchers fill a limit of the client or of the node.
+   * waits. Throws when watchers fill a limit of the client or of the node. A call that only carries
+   * watchers lasts like them, but `isCounted` is false.
    */
-  becomeWatcher(): void {
+  becomeWatcher(isCounted = true): void {
     if (this.#isWatching || this.#hasEnded) {
       return;
     }
@@ -306,8 +307,10 @@ export class Call {
     if (refusal !== null) {
       throw refusal;
     }
-    callLimits.enterWatcher();
-    this.#isWatching = true;
+    if (isCounted) {
+      callLimits.enterWatcher();
+      this.#isWatching = true;
+    }
     this.isLasting = true;
     this.#leaveWork();
   }

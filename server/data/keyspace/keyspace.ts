@@ -19,6 +19,7 @@ import type { Usage } from "../../base/budget/usage.ts";
 import { snapshotExpired } from "../../routing/failures.ts";
 import { combine } from "../watch/filter.ts";
 import { clusterTagLength, type IdIssuer } from "../watch/positions.ts";
+import type { StreamRelay } from "../watch/relay.ts";
 import { CallLimits, type AdmissionLimits } from "./call-limits.ts";
 import { Batch, type BatchAnswer, type BatchRequest } from "./batch.ts";
 import type { Call, ListenerParts } from "./call.ts";
@@ -63,6 +64,7 @@ export interface KeyspaceOptions extends Omit<GatekeeperOptions, "rightsMonitor"
   /** Returns the id of the cluster, or null while this node has no map. */
   readonly clusterId: () => string | null;
   readonly ids: IdIssuer;
+  readonly relay: StreamRelay;
   /** Called for each request that is refused because the node has reached a limit. */
   readonly onRefused: (code: ErrorCode) => void;
   readonly onEvent?: DeletionLogOptions["onEvent"];
@@ -72,7 +74,7 @@ export interface KeyspaceOptions extends Omit<GatekeeperOptions, "rightsMonitor"
 export type KeyQuery = Extract<Query, { type: "get" | "get_many" | "lock" }>;
 
 /** The keys of a watch, and its start. Without selectors, it watches all keys. */
-export type KeysWatch = Omit<WatchRequest, "filter" | "part" | "nextSlice" | "failsIfStalled"> & {
+export type KeysWatch = Omit<WatchRequest, "filter" | "part" | "failsIfStalled"> & {
   readonly selectors: readonly KeySelector[];
 };
 
@@ -80,6 +82,8 @@ type SnapshotRequest = ScanRequest & { readonly tag?: string };
 
 /** Maximum number of keys and prefixes of one watch. Every change is compared with all of them. */
 const selectorsMax = 100;
+/** Estimated memory of a watch, of each of its keys and prefixes, and of each of its shards. */
+const bytesOf = { watch: 6 * 1024, selector: 256, shard: 320 };
 
 /**
  * The only entrance to keys and locks, for every protocol. It checks sizes, shards and rights, and
@@ -99,6 +103,8 @@ export class Keyspace {
   readonly checks: Pick<Gatekeeper, "map" | "readiness" | "checker" | "check">;
   /** Recognises watch ids that were issued before a data directory was replaced by an old copy. */
   readonly ids: IdIssuer;
+  /** Finds the streams of watches, on this node and on others. */
+  readonly relay: StreamRelay;
   readonly #options: KeyspaceOptions;
   readonly #gatekeeper: Gatekeeper;
   readonly #moments: Moments;
@@ -107,6 +113,7 @@ export class Keyspace {
   constructor(options: KeyspaceOptions) {
     this.limits = options.limits;
     this.ids = options.ids;
+    this.relay = options.relay;
     this.#options = options;
     this.callLimits = new CallLimits(options.limits, options.budget, options.onRefused);
     this.rightsMonitor = new RightsMonitor(options.access, options.timers);
@@ -308,6 +315,13 @@ export class Keyspace {
     return deleted;
   }
 
+  /** Returns the estimated memory of an idle watch that has no request of its own. */
+  watchBytes(selectors: readonly KeySelector[]): number {
+    const hasOnlyKeys = selectors.length > 0 && selectors.every(({ type }) => type === "key");
+    const shards = hasOnlyKeys ? selectors : this.#options.router.shardsOf(new Uint8Array());
+    return bytesOf.watch + bytesOf.selector * selectors.length + bytesOf.shard * shards.length;
+  }
+
   /** Starts a watch and resolves to its changes. Throws at once if the request is not valid. */
   watch({ selectors, ...request }: KeysWatch, call: Call): Promise<WatchStream> {
     if (selectors.length > selectorsMax) {
@@ -322,7 +336,7 @@ export class Keyspace {
     call.becomeWatcher();
     const pacing = { part: () => call.part(), nextSlice: () => call.nextSlice() };
     return this.#gatekeeper.watch(
-      { ...request, ...pacing, filter, failsIfStalled: true },
+      { ...pacing, ...request, filter, failsIfStalled: true },
       call.context(),
     );
   }

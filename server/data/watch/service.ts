@@ -5,6 +5,7 @@ import type { WatchReader } from "./reader.ts";
 import type { WatchHub } from "./hub.ts";
 import { isWakeupPoll, LockWakeups } from "./lock-wakeups.ts";
 import { WatchPolls } from "./polls.ts";
+import { isStreamChange, StreamRelay } from "./relay.ts";
 import { WatchReserve } from "./reserve.ts";
 import { MergedStream, type WatchCounts } from "./merged-stream.ts";
 
@@ -34,6 +35,7 @@ export class WatchService {
   readonly #reserve: WatchReserve;
   /** Wakes the requests that wait for a lock. */
   readonly wakeups: LockWakeups;
+  readonly relay: StreamRelay;
   readonly #counts: WatchCounts = { events: 0, resets: 0 };
   readonly #streams = new Set<MergedStream>();
   #progressTimer: Timer | null = null;
@@ -46,6 +48,7 @@ export class WatchService {
     this.#polls = new WatchPolls({ access, hub, timers, waitingMax: pollsMax });
     this.#reserve = new WatchReserve(options.reserveBytes);
     this.wakeups = new LockWakeups({ access, hub, timers, pollsMax });
+    this.relay = new StreamRelay(access);
   }
 
   get streamCount(): number {
@@ -88,7 +91,7 @@ export class WatchService {
     return stream;
   }
 
-  /** Answers another node's poll: for changes (`WatchPolls`) or for a lock (`LockWakeups`). */
+  /** Answers another node's poll; see `WatchPolls`, `LockWakeups` and `StreamRelay`. */
   answer(
     shard: ShardId,
     poll: Uint8Array,
@@ -96,6 +99,9 @@ export class WatchService {
   ): Promise<Uint8Array | null> {
     if (isWakeupPoll(poll)) {
       return this.wakeups.answer(shard, poll);
+    }
+    if (isStreamChange(poll)) {
+      return Promise.try(() => this.relay.answer(poll));
     }
     this.#planLook();
     return this.#polls.answer(shard, poll, hasRoom);

@@ -39,11 +39,12 @@ function watch(
   name: string,
   after: Seen["after"] = null,
   initial = false,
+  room: () => Promise<void> | null = () => null,
 ) {
   const seen: Seen = { values: [], isLive: false, error: null, after };
   const { signal } = new AbortController();
   const onLive = (): void => void (seen.isLive = true);
-  const request = { selectors: [], after, initial, wantPrevious: false, signal, onLive };
+  const request = { selectors: [], after, initial, wantPrevious: false, signal, onLive, room };
   return follow(cluster, name, seen, async (call) => {
     for await (const item of singleItems(await cluster.node(name).keyspace.watch(request, call))) {
       assert.notEqual(item.type, "reset");
@@ -221,4 +222,45 @@ test("an idle cluster and a failover fail no watch", async () => {
   cluster.machine(leader).pause();
   await put(cluster, followers[0] ?? "", "new");
   await allHave(cluster, all, "new");
+});
+
+test("a watch whose client has no room reads nothing, and later misses nothing", async () => {
+  const cluster = await start(4, { shards: 1 });
+  const { names, leader } = rolesOf(cluster);
+  const gate = Promise.withResolvers<void>();
+  let room: Promise<void> | null = gate.promise;
+  const all = names.map((name) => watch(cluster, name, null, false, () => room));
+  await cluster.until(() => all.every(({ after }) => after !== null), moveMs);
+  for (const value of ["1", "2"]) {
+    await put(cluster, leader, value);
+  }
+  await cluster.pass(noticeMs);
+  assert.deepEqual(new Set(all.map(({ values, error }) => error ?? values.join())), new Set([""]));
+  room = null;
+  gate.resolve();
+  await allHave(cluster, all, "2");
+  assert.deepEqual(new Set(all.map(({ values }) => values.join())), new Set(["1,2"]));
+});
+
+test("each node brings a change to its stream, or says that it cannot", async () => {
+  const cluster = await start(4, { shards: 1 });
+  const got: number[] = [];
+  const change = ({ sequence }: { sequence: number }) => void got.push(sequence);
+  cluster.node("n1").keyspace.relay.add({ id: "n1/s", user: "ann", change });
+  const deliver = (name: string, sequence: number, stream = "n1/s", user = "ann") => {
+    const orders = [{ id: 1, query: "key=a", readBytes: 0, ends: false }];
+    const sent = { stream, user, sequence, orders };
+    const codeOf = (error: ServiceError) => error.code;
+    return cluster.run(name, ({ keyspace }) => keyspace.relay.deliver(sent).catch(codeOf), moveMs);
+  };
+  for (const [at, name] of rolesOf(cluster).names.entries()) {
+    assert.equal(await deliver(name, at), undefined);
+    assert.equal(await deliver(name, at, "n1/s", "bob"), "no_such_stream");
+    for (const stream of ["n1/other", "n2/s", "n9/s", "no node", ""]) {
+      assert.equal(await deliver(name, at, stream), "no_such_stream");
+    }
+  }
+  separate(cluster, ["n1"], ["n2"]);
+  assert.equal(await deliver("n2", 9), "no_such_stream");
+  assert.deepEqual(got, [0, 1, 2, 3]);
 });

@@ -25,7 +25,7 @@ type Head = Pick<IncomingMessage, "method" | "url">;
 
 /** Returns the kind of a request, which decides the limits that apply to it. */
 export function admissionKindOf({ method = "", url = "" }: Head, route: string): AdmissionKind {
-  if (free[method]?.test(route) === true) {
+  if (free[method]?.test(route) === true || (method === "PATCH" && route === "/v1/watch")) {
     return "keeping";
   }
   if (/[?&]wait=/.test(url)) {
@@ -77,7 +77,7 @@ export function charge(
     const admit = () => (call.isOpen ? call.admit(announcedBytes) : disconnected());
     return Promise.resolve(wait).then(admit, () => ifOver() ?? admit());
   };
-  if (route === "/v1/combined") {
+  if (route === "/v1/combined" || (route === "/v1/watch" && head.method !== "GET")) {
     // Its parts are charged one by one, and cannot wait. So the whole request does. With equal
     // delays, all requests of a flood would return in one burst.
     if (!meter.isFlooding) {

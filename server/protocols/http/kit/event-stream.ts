@@ -28,6 +28,8 @@ export function eventData(document: object): EventData {
 
 /** Sends server-sent events (WHATWG HTML, 9.2) as fast as the client reads them. */
 export class EventStream {
+  /** Size of the events that `send` and `sendAll` have written. */
+  sentBytes = 0;
   readonly #response: ServerResponse;
   readonly #exchange: Exchange;
   readonly #held: HeldPart;
@@ -60,8 +62,8 @@ export class EventStream {
   }
 
   /** Like `send`, for one or more events with the same name and id. They share one write. */
-  sendAll(event: string, id: string, all: readonly EventData[]): Promise<void> {
-    const head = headOf(event, id);
+  sendAll(event: string, id: string, all: readonly EventData[], fields = ""): Promise<void> {
+    const head = headOf(event, id, fields);
     const before = all.slice(0, -1).map((data) => `${head}${data.toString()}\n\n`);
     return this.#write(before.join("") + head, all.at(-1) ?? "");
   }
@@ -69,6 +71,7 @@ export class EventStream {
   /** Writes the text before the data of an event, that data, and the end of the event. */
   async #write(head: string, data: EventData): Promise<void> {
     this.#isIdle = false;
+    this.sentBytes += head.length + data.length;
     this.#exchange.meter?.countOut(head.length + data.length);
     if (this.#response.writableLength + head.length + data.length <= aheadBytesMax) {
       this.#response.write(`${head}${data.toString()}\n\n`);
@@ -110,9 +113,9 @@ export class EventStream {
     this.#isIdle = true;
   }
 
-  /** Sends an event without data and without an id. */
-  signal(event: string): void {
-    this.#response.write(`event: ${event}\ndata: {}\n\n`);
+  /** Sends a small event without an id, at once. */
+  signal(event: string, data: object = {}, fields = ""): void {
+    this.#response.write(`event: ${event}\n${fields}data: ${JSON.stringify(data)}\n\n`);
   }
 
   /**
@@ -121,8 +124,7 @@ export class EventStream {
    */
   fail(error: unknown, requestId: string): void {
     this.#hasFailed = true;
-    const problem = JSON.stringify(problemOf(asServiceError(error), requestId));
-    this.#response.write(`event: error\ndata: ${problem}\n\n`);
+    this.signal("error", problemOf(asServiceError(error), requestId));
   }
 
   /** Ends the stream. A node that stops says so first, or the stream would seem complete. */
@@ -134,6 +136,6 @@ export class EventStream {
   }
 }
 
-function headOf(event: string, id: string, fields = ""): string {
+function headOf(event: string, id: string, fields: string): string {
   return `event: ${event}\nid: ${id}\n${fields}data: `;
 }

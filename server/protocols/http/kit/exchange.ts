@@ -96,9 +96,9 @@ export class Exchange extends Call {
     return refusal;
   }
 
-  override becomeWatcher(): void {
+  override becomeWatcher(isCounted = true): void {
     try {
-      super.becomeWatcher();
+      super.becomeWatcher(isCounted);
     } catch (error) {
       this.#closeAfterAnswer();
       throw error;
