@@ -116,7 +116,11 @@ export async function announce(
         await store();
       }
     },
-    remove: () => deleteKey(caller, key, {}, { priority: "clean-up", combine: undefined }),
+    remove: () => {
+      // A `close` that has begun does not wait for this deletion, and ends combined requests.
+      const combine = caller.cohort.draining.aborted ? undefined : "if-busy";
+      return deleteKey(caller, key, {}, { priority: "clean-up", combine });
+    },
   });
 }
 
