@@ -138,6 +138,73 @@ def test_the_end_of_the_block_ends_the_loop_of_another_thread(key):
         assert connection.socket.fileno() == -1
 
 
+def test_previous_gives_the_entry_before_each_change(client, key):
+    with client.watch(key=key, previous=True, idle=30) as events:
+        client.put(key, "1")
+        client.delete(key)
+        assert [next(events).previous, next(events).previous.text] == [None, "1"]
+
+
+def test_a_shared_watch_has_its_own_start_and_end(client, key):
+    names = [f"{key}{at}".ljust(1000, "x") for at in range(100)]
+    with client.watch(key=names, idle=30) as events:
+        with (
+            pytest.raises(flotilla.NotDoneError, match="up to 100"),
+            client.watch(key=[*names, key]),
+        ):
+            pass
+        with client.watch(key=key, idle=0.05) as idle:
+            assert list(idle) == []
+        client.put(names[99], "1")
+        assert summary(events, 1) == [("put", "1")]
+        client.close()
+        with pytest.raises(flotilla.NotDoneError, match="closed"):
+            next(events)
+
+
+def test_a_watch_that_nobody_reads_pauses_alone(connect, proxy, observer, key):
+    sizes = []
+    proxy.change = lambda piece: sizes.append(len(piece)) or piece
+    client = connect(proxy.url, timeout=PATIENCE)
+    with (
+        client.watch(key=key),
+        client.watch(key=key + "big", idle=30) as unread,
+        client.watch(key=key + "small", idle=30) as other,
+    ):
+        for at in range(40):
+            observer.put(key + "big", f"{at:100000}")
+            observer.put(key + "small", "1")
+            assert summary(other, 1) == [("put", "1")]
+        assert sum(sizes) < 1_000_000
+        assert [int(text) for _, text in summary(unread, 40)] == [*range(40)]
+
+
+def test_shared_watches_leave_a_node_that_has_frozen(proxy, observer, key):
+    with (
+        begin_at(flotilla.Client([proxy.url, urls()[1]]), 0) as client,
+        client.watch(key=key),
+        client.watch(key=key, idle=20) as events,
+    ):
+        proxy.change = lambda _: b""
+        observer.put(key, "1")
+        assert summary(events, 1) == [("put", "1")]
+
+
+def test_watches_go_alone_if_their_stream_is_refused(connect, proxy, observer, key):
+    client = connect(proxy.url, timeout=PATIENCE)
+
+    def refuse(piece):
+        is_stream = proxy.requests[-1].startswith(b"POST")
+        return b"HTTP/1.1 405 No\r\ncontent-length: 0\r\n\r\n" if is_stream else piece
+
+    with client.watch(key=key):
+        proxy.change = lambda piece: refuse(piece) if piece.startswith(b"HTTP") else piece
+        with client.watch(key=key, idle=30) as events:
+            observer.put(key, "1")
+            assert summary(events, 1) == [("put", "1")]
+    assert b"".join(proxy.requests).count(b"POST /v1/watch") == 1
+
+
 def test_events_may_be_split_anywhere():
     stream = "retry: 1\n\n: beat\n\nevent: put\r\nid: 1\r\ndata: ü: x\r\n\r\nevent: cut\n".encode()
     for at in range(len(stream)):

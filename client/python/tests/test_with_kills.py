@@ -6,11 +6,12 @@ import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing
 from itertools import islice, pairwise
 from pathlib import Path
 
 import pytest
-from support import IS_FULL, PATIENCE, begin_at, kill, revive, until
+from support import IS_FULL, PATIENCE, Proxy, begin_at, kill, revive, until, urls
 
 import flotilla
 
@@ -75,6 +76,36 @@ def test_counter_watch_and_lock_while_nodes_are_killed(key):
         assert token < next_token
     seconds = time.monotonic() - began
     print(f"\nfigure: {INCREMENTS} increments and {len(turns)} turns of a lock in {seconds:.1f} s")
+
+
+def test_1000_watches_share_connections_while_a_node_is_killed(connect, observer, key):
+    revive()
+    names = [f"{key[1:-1]}/{at}" for at in range(1000)]
+    watches = {}
+
+    def begin(name, since):
+        block = client.watch(key=name, idle=PATIENCE)
+        watches[name] = block, block.__enter__(), since
+
+    with ExitStack() as stack:
+        proxies = [stack.enter_context(closing(Proxy(url))) for url in urls()]
+        client = begin_at(connect([each.url for each in proxies], timeout=PATIENCE), 2)
+        for name in names:
+            begin(name, 0)
+        for turn in range(3):
+            if turn == 1:
+                kill(2)
+                proxies[2].close()
+            for name in names[turn::10]:
+                watches[name][0].__exit__(None, None, None)
+                begin(name, turn)
+            for at in range(0, len(names), 125):
+                observer.batch([flotilla.Put(name, str(turn)) for name in names[at : at + 125]])
+        for _, events, since in watches.values():
+            assert [int(next(events).entry.text) for _ in range(since, 3)] == [*range(since, 3)]
+        for block, *_ in watches.values():
+            block.__exit__(None, None, None)
+        assert sum(each.connections for each in proxies) <= 16
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="reads the peak of memory from /proc")

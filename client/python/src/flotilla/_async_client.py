@@ -20,9 +20,11 @@ from ._core.values import Duration, Entry, Event, Incremented, Key
 from ._io.async_work import AsyncWork
 from ._io.asynchronous import AsyncDriver, CancelShield, Items
 from ._io.connections import Pool
+from ._io.exchange import Exchange
 from ._io.settings import Endpoints, Options, resolve
 from ._io.source import Source
 from ._io.unawaited import catch_up, recorded
+from ._io.watch_streams import WatchExchange
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -226,7 +228,9 @@ def _upload(
 
 
 def _stream(
-    flow: Callable[Concatenate[Cluster, P], Flow[object]], wrap: Callable[..., T]
+    flow: Callable[Concatenate[Cluster, P], Flow[object]],
+    wrap: Callable[..., T],
+    kind: type[Exchange] = Exchange,
 ) -> Callable[Concatenate["AsyncClient", P], AbstractAsyncContextManager[T]]:
     """The block begins with the first item. `wrap` gets that item, and the others."""
 
@@ -238,7 +242,8 @@ def _stream(
         @asynccontextmanager
         async def block() -> AsyncIterator[T]:
             reminder.dismiss()
-            async with aclosing(Items(self._driver, flow(self._cluster, *args, **kwargs))) as items:
+            steps = flow(self._cluster, *args, **kwargs)
+            async with aclosing(Items(self._driver, steps, kind)) as items:
                 yield wrap(await anext(items), items)
 
         return block()
@@ -326,7 +331,7 @@ class AsyncClient:
     batch = _change(multi_key.batch)
     txn = _change(multi_key.txn)
     update = _change(multi_key.update)
-    watch = _stream(watches.watch, _events)
+    watch = _stream(watches.watch, _events, WatchExchange)
     lock = _claim(claims.acquire, AsyncLock)
     holder = _call(claims.holder)
     enqueue = _change(claims.enqueue)

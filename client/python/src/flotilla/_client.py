@@ -26,8 +26,10 @@ from ._core.values import Duration, Entry, Event, Incremented, Key
 from ._io.blocking import ClaimThread, Items, close_pool, run, run_change
 from ._io.blocking_work import Work
 from ._io.connections import Pool
+from ._io.exchange import Exchange
 from ._io.settings import Endpoints, Options, resolve
 from ._io.source import Source
+from ._io.watch_streams import WatchExchange
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -222,7 +224,9 @@ def _upload(
 
 
 def _stream(
-    flow: Callable[Concatenate[Cluster, P], Flow[object]], wrap: Callable[..., T]
+    flow: Callable[Concatenate[Cluster, P], Flow[object]],
+    wrap: Callable[..., T],
+    kind: type[Exchange] = Exchange,
 ) -> Callable[Concatenate["Client", P], AbstractContextManager[T]]:
     """The block begins with the first item. `wrap` gets that item, and the others."""
 
@@ -232,7 +236,8 @@ def _stream(
         @contextmanager
         def block() -> Iterator[T]:
             reminder.dismiss()
-            with closing(Items(self._pool, flow(self._cluster, *args, **kwargs))) as items:
+            steps = flow(self._cluster, *args, **kwargs)
+            with closing(Items(self._pool, steps, kind)) as items:
                 yield wrap(next(items), items)
 
         return block()
@@ -320,7 +325,7 @@ class Client:
     batch = _change(multi_key.batch)
     txn = _change(multi_key.txn)
     update = _change(multi_key.update)
-    watch = _stream(watches.watch, _events)
+    watch = _stream(watches.watch, _events, WatchExchange)
     lock = _claim(claims.acquire, Lock)
     holder = _call(claims.holder)
     enqueue = _change(claims.enqueue)

@@ -62,7 +62,10 @@ class Send:
 
 @dataclass(frozen=True)
 class Read:
-    """Reads the stream. The result is bytes, a `Failure` at its end, or None after `seconds`."""
+    """Reads the stream. The result is bytes, a `Failure` at its end, or None after `seconds`.
+
+    A watch in a shared stream gets a list of its events in place of bytes.
+    """
 
     seconds: float
 
@@ -113,7 +116,7 @@ class Answer:
 
 
 Step: TypeAlias = Send | Read | Sleep | Detach
-Outcome: TypeAlias = Answer | Failure | bytes | None
+Outcome: TypeAlias = Answer | Failure | bytes | list[dict[str, str]] | None
 #: A call with one result.
 Plan: TypeAlias = Generator[Step, Any, T]
 #: A call with many results.

@@ -113,6 +113,8 @@ class Event:
     #: Only for `put`.
     entry: Entry | None = None
     transaction_id: str | None = None
+    #: With `previous=True`: the entry before the change, if the key existed.
+    previous: Entry | None = None
 
 
 @dataclass(frozen=True)

@@ -16,10 +16,11 @@ from .values import Duration, Event, Key, entry_of, key64, key_of, key_text, sec
 _SILENCE_MAX = 35.0
 _CHECK_SECONDS = 2.0
 #: A node that repeats this header sends something every second, and `live` once all shards deliver.
-_LIVENESS = {"flotilla-liveness": "true"}
-_MISSED_BEATS_SECONDS = 3.0
+LIVENESS = {"flotilla-liveness": "true"}
+MISSED_BEATS_SECONDS = 3.0
 #: A value of 8 MiB can take six times as much in JSON.
 _EVENT_BYTES_MAX = 64 << 20
+TOO_LARGE = Failure("bad_answer", "an event of the watch is too large", retryable=False)
 #: With these codes, the changes may happen in another cluster.
 _CLOSED_CODES = ("writes_closed", "restoring")
 _REFUSAL_CODES = (*FULL_CODES, "rate_limited")
@@ -55,6 +56,7 @@ def watch(
     prefix: Key | Iterable[Key] | None = None,
     key: Key | Iterable[Key] | None = None,
     initial: bool = False,
+    previous: bool = False,
     after: str | None = None,
     idle: Duration | None = None,
     outage: Duration = 300,
@@ -62,12 +64,15 @@ def watch(
     """Reports each change of the keys once. Without `prefix` and `key`, it watches all keys.
 
     `initial` reports the current state first. `after` continues at the `position` of an event.
+    `previous` adds the entry before each change to its event.
     The iteration ends after `idle` without an event, and raises if no node works for `outage`.
     """
     query = [("prefix", key_text(each)) for each in _several(prefix)]
     query += [("key64", key64(each)) for each in _several(key)]
     if not query and (prefix, key) != (None, None):
         raise ValueError("the list of keys or prefixes is empty; omit it to watch all keys")
+    if previous:
+        query.append(("previous", "true"))
     if initial and after is not None:
         warn("initial is ignored, because the watch continues at `after`")
     idle_seconds = float("inf") if idle is None else seconds(idle)
@@ -110,7 +115,7 @@ class _Watch:
             url = self._attempts.url + target("/v1/watch", query)
             silence = self._attempts.silence(SILENCE_MIN)
             deadline = monotonic() + silence
-            outcome = yield Send("GET", url, _LIVENESS, None, silence, deadline, stream=True)
+            outcome = yield Send("GET", url, LIVENESS, None, silence, deadline, stream=True)
             failure = self._refusal(failure_of(outcome, self._attempts.url)) or (
                 yield from self._receive("flotilla-liveness" in outcome.headers)
             )
@@ -159,7 +164,7 @@ class _Watch:
                 if is_idle:
                     return None
                 continue
-            for fields in parser.feed(chunk):
+            for fields in parser.feed(chunk) if isinstance(chunk, bytes) else chunk:
                 if fields["event"] == "error":
                     failure = Failure.of_problem(json.loads(fields["data"]))
                     self._is_in_doubt |= failure.code == "no_leader"
@@ -181,7 +186,7 @@ class _Watch:
             if has_beats and is_live:
                 self._attempts.restart(self._outage)
             heard = monotonic()
-        return Failure("bad_answer", "an event of the watch is too large", retryable=False)
+        return TOO_LARGE
 
     def _begin(self) -> Flow[None]:
         if not self._has_begun:
@@ -192,7 +197,7 @@ class _Watch:
     def _check(self, heard: float, has_beats: bool, is_idle: bool) -> Plan[Failure | None]:
         """Tells a quiet watch from a node that is frozen, or cut off from the others."""
         url = self._attempts.url
-        if monotonic() - heard > (_MISSED_BEATS_SECONDS if has_beats else _SILENCE_MAX):
+        if monotonic() - heard > (MISSED_BEATS_SECONDS if has_beats else _SILENCE_MAX):
             return Failure("timeout", f"the watch on {url} is silent")
         # An idle watch ends, so it cannot wait for the next heartbeat.
         if has_beats and not is_idle:
@@ -220,4 +225,6 @@ def _event_of(fields: dict[str, str], position: str) -> Event | None:
     data = json.loads(fields["data"])
     key = key_of(data)
     entry = entry_of(key, data) if kind == "put" else None
-    return Event(kind, position, key, int(data["revision"]), entry, data.get("transaction_id"))
+    previous = entry_of(key, data["previous"]) if data.get("previous") else None
+    revision = int(data["revision"])
+    return Event(kind, position, key, revision, entry, data.get("transaction_id"), previous)

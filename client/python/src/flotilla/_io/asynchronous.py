@@ -72,14 +72,24 @@ async def _wait(wait: Wait) -> None:
         return await asyncio.sleep(wait.seconds)
     loop = asyncio.get_running_loop()
     process = this_process()
+    thread = threading.get_ident()
     woken = loop.create_future()
 
     def wake() -> None:
         if not woken.done():
             woken.set_result(None)
 
+    def wake_from_any_thread() -> None:
+        if threading.get_ident() == thread:
+            wake()
+        else:
+            with contextlib.suppress(RuntimeError):  # The loop is closed.
+                loop.call_soon_threadsafe(wake)
+
     if wait.wakeup is not None:
-        wait.wakeup.listener = wake
+        wait.wakeup.listener = wake_from_any_thread
+        if wait.wakeup.is_awake:
+            wake()
     if wait.descriptor is not None:
         try:
             (loop.add_writer if wait.is_write else loop.add_reader)(wait.descriptor, wake)
@@ -245,10 +255,10 @@ class Items(AsyncIterator[T]):
     No block ends a list. So its request ends with the wait, and the next wait sends it again.
     """
 
-    def __init__(self, driver: AsyncDriver, flow: Flow[T]):
+    def __init__(self, driver: AsyncDriver, flow: Flow[T], kind: type[Exchange] = Exchange):
         self._driver = driver
         self._flow = flow
-        self._exchange = Exchange(driver.pool)
+        self._exchange = kind(driver.pool)
         self._process = this_process()
         self._running: tuple[Step, float, asyncio.Task[Outcome]] | None = None
         self._reading = asyncio.Lock()

@@ -116,10 +116,10 @@ def _listen(wakeup: Wakeup, seconds: float) -> None:
 class Items(Iterator[T]):
     """The items of a flow. After an interruption it raises, because an item may have been lost."""
 
-    def __init__(self, pool: Pool, flow: Flow[T]):
+    def __init__(self, pool: Pool, flow: Flow[T], kind: type[Exchange] = Exchange):
         self._flow = flow
         self._closed = closed = list[None]()
-        self._exchange = Exchange(pool, lambda: bool(closed))
+        self._exchange = kind(pool, lambda: bool(closed))
         self._is_busy = False
         self._rest = deque[T]()
 

@@ -110,6 +110,8 @@ class Pool:
         self.is_closed = False
         #: The `Combiner` of the threads of each process.
         self.combiners: dict[object, Any] = {}
+        #: The shared streams of the watches of each process.
+        self.watch_streams: dict[object, Any] = {}
         self._changes: set[Change] = set()
         #: The changes that had begun at the first `close`.
         self._begun: set[Change] | None = None

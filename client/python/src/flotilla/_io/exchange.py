@@ -57,6 +57,9 @@ class Exchange:
             raise NotDoneError(message, "forked")
 
     def close(self) -> None:
+        self._hang_up()
+
+    def _hang_up(self) -> None:
         stream = self._stream
         self._stream = None
         if stream is not None:
@@ -76,7 +79,7 @@ class Exchange:
         if isinstance(step, Read):
             return (yield from self._read(step.seconds))
         if step.stream:
-            self.close()
+            self._hang_up()
         self._silence = step.silence
         self._deadline = max(step.deadline, monotonic() + 0.01)
         self._has_sent = False
