@@ -37,7 +37,7 @@ export const features: Readonly<Record<string, Feature>> = {
     pattern: /recovery|last-copy|total-loss|halt/,
     gate: ["e2e/recovery", "e2e/halted-shard"],
   },
-  watches: { pattern: /watch|follow\b/, gate: ["e2e/watch"] },
+  watches: { pattern: /watch|follow\b/, gate: ["e2e/watch", "e2e/watch-crowd"] },
   locks: {
     pattern: /lock|ttl|time-to-live|expiry|holding|fences/,
     gate: ["e2e/locks", "e2e/expiry-upgrade", "client/sliding-expiry"],

@@ -381,7 +381,8 @@ export class PrefixView {
   }
 
   async *#events(events: AsyncGenerator<WatchEvent>): AsyncGenerator<WatchEvent> {
-    for await (const event of events) {
+    for await (const whole of events) {
+      const event = this.#scope.result(whole);
       if (event.type === "put") {
         const entry = this.#scope.entry(event.entry);
         yield { ...event, key: entry.key, entry };

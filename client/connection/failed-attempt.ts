@@ -3,7 +3,7 @@ import { OutcomeUnknownError, type FailureDetails } from "../base/errors.ts";
 import { isEdge } from "../base/runtime.ts";
 import { decodeUtf8 } from "../base/values.ts";
 import { AttemptTimeout } from "./combining/attempt-limit.ts";
-import { answerNames, parseDocument, text, type Document } from "./http/wire.ts";
+import { answerNames, documentOf, parseDocument, text, type Document } from "./http/wire.ts";
 import { ConnectError, type HttpAnswer } from "./transport/transport.ts";
 
 /** The result of one attempt that did not succeed. */
@@ -98,6 +98,13 @@ export function failureOf(
       problem: problem ?? undefined,
     },
   };
+}
+
+/** Reads the data of an event `error`. */
+export function failureOfEvent(data: string): FailureDetails {
+  const problem = documentOf(JSON.parse(data));
+  const message = text(problem["detail"] ?? problem["title"]);
+  return { code: text(problem["code"]), message, problem };
 }
 
 /** Returns the pause that an answer asks for, or 0. `Retry-After` has seconds or a date. */

@@ -7,7 +7,7 @@ import { newestFeatureLevel } from "../../cluster/feature-level.ts";
 import { Client, documentOf } from "../support/client.ts";
 import { startCluster, type TestCluster } from "../support/cluster.ts";
 import { clusterSeenBy, getJson, keyOfEachShard } from "../support/cluster-view.ts";
-import { eventually } from "../support/eventually.ts";
+import { eventually, until } from "../support/eventually.ts";
 import { limits, notInGate } from "../support/limits.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import { bodyOf, reading, transact, valuesOf } from "../support/transactions.ts";
@@ -113,13 +113,15 @@ function increments(keys: readonly string[]): readonly object[] {
 
 /**
  * Increments keys that have the value `count` through each node: with concurrent calls, which the
- * client combines if the node can, and with a batch. Resolves to their new value.
+ * client combines if the node can, and with a batch. Mirrors follow them. Resolves to their new
+ * value.
  */
 async function countThroughEach(urls: readonly string[], keys: readonly string[], count: number) {
   const calls = 4;
   for (const url of urls) {
     await using client = new Flotilla({ endpoints: url, timeout: `${limits.settleMs}ms` });
     const many = keys.flatMap((key) => Array.from({ length: calls }, () => key));
+    const mirrors = await Promise.all(keys.map((key) => client.mirror({ key })));
     await Promise.all(many.map((key) => client.increment(key)));
     const request = { method: "POST", json: { operations: increments(keys) } };
     const batch = await new Client([url]).send(
@@ -136,6 +138,8 @@ async function countThroughEach(urls: readonly string[], keys: readonly string[]
       keys.map(() => String(count)),
       url,
     );
+    const isCurrent = (key: string, at: number) => mirrors[at]?.get(key)?.json() === count;
+    await until("the mirrors have the changes", () => keys.every(isCurrent));
   }
   return count;
 }

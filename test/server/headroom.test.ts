@@ -152,9 +152,11 @@ test("the pauses of a refused wait grow, and those of a short request do not", (
   assert.ok(Math.max(...pausesOf(new Backoff(endpoints, now() + 1000))) <= 1000);
 });
 
-test("a client opens a few watches at a time, and all in the end", async (context) => {
+test("if a node takes no stream, a client opens a few watches at a time", async (context) => {
   const held: ServerResponse[] = [];
-  const node = await startScriptedNode(context, (_, response) => void held.push(response));
+  const node = await startScriptedNode(context, ({ method }, response) =>
+    method === "GET" ? void held.push(response) : void response.writeHead(405).end(),
+  );
   const client = new Flotilla({ endpoints: node.url });
   context.after(() => client.close());
   const firsts = Array.from({ length: 100 }, () => client.watch({ key: "a" }).next());

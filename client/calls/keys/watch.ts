@@ -8,7 +8,7 @@ import {
   NotDoneError,
   type FailureDetails,
 } from "../../base/errors.ts";
-import { after, now, sleep, unlessAborted } from "../../base/time.ts";
+import { now, sleep, unlessAborted } from "../../base/time.ts";
 import { decodeUtf8, keyBytes, type Entry } from "../../base/values.ts";
 import {
   isAtCapacity,
@@ -17,14 +17,16 @@ import {
   withJitter,
 } from "../../connection/backoff.ts";
 import { signalsOf, type Caller } from "../../connection/caller.ts";
-import type { Permit } from "../../connection/combining/limiter.ts";
-import { checkMs, ConnectionReporter } from "../../connection/connection-state.ts";
-import { foreignAnswer } from "../../connection/failed-attempt.ts";
-import { parseEvents, type ServerSentEvent } from "../../connection/http/server-sent-events.ts";
+import { ConnectionReporter } from "../../connection/connection-state.ts";
+import { type EventReader, receive, recordWorking } from "../../connection/event-connection.ts";
+import { failureOfEvent } from "../../connection/failed-attempt.ts";
+import type { ServerSentEvent } from "../../connection/http/server-sent-events.ts";
 import * as wire from "../../connection/http/wire.ts";
 import type { Endpoint } from "../../connection/nodes/endpoint.ts";
 import { ErrorReporter } from "../../connection/transient-errors.ts";
 import { TlsError } from "../../connection/transport/transport.ts";
+import { notShared } from "../../connection/watch-stream.ts";
+import { watchStreamsOf, type WatchStreams } from "../../connection/watch-streams.ts";
 import { loadWithRetries } from "../large/load.ts";
 import type { WatchOptions } from "../shared/options.ts";
 
@@ -36,6 +38,8 @@ export type WatchEvent = {
   readonly position: string;
   /** The transaction that has made this change, if any. Its other changes have the same id. */
   readonly transactionId?: string;
+  /** With the option `previous`: the entry before the change. Null if the key did not exist. */
+  readonly previous?: Entry | null;
 } & (
   | { readonly type: "put"; readonly key: string; readonly entry: Entry }
   /** The key was deleted, or its time to live has ended. */
@@ -55,17 +59,6 @@ export type WatchEvent = {
   | { readonly type: "reset" }
 );
 
-/**
- * Time without a byte after which the client opens a new connection, even if the node works. A
- * router may have dropped the connection without notice. Nodes send a heartbeat every 15 s.
- */
-const silenceMs = 35_000;
-/** Time in which a node that works must accept a watch. */
-const openMsMax = 10_000;
-/** Time without a byte after which a node that sends a heartbeat every second has failed. */
-const missedBeatsMs = 3000;
-/** Time in which this program reads the bytes that have arrived while it was busy. */
-const readMs = 200;
 const pauseMsMin = 10;
 const pauseMsMax = 1000;
 
@@ -73,21 +66,14 @@ const pauseMsMax = 1000;
 export type EntryMarks = WeakMap<WatchEvent, Pick<ServerSentEvent, "shard" | "hasMore">>;
 
 /** The state that the connections of one watch share. */
-interface WatchState {
-  readonly caller: Caller;
+interface WatchState extends EventReader {
   readonly options: WatchOptions;
-  /** Aborted when the watch ends, for whatever reason. */
-  readonly signal: AbortSignal;
-  readonly reporter: ConnectionReporter;
+  readonly streams: WatchStreams;
   /** Whether the program listens to `reporter`, and so waits for nodes however long it takes. */
   readonly hasListener: boolean;
   /** Returns whether the watch must reconnect after an error that normally ends it. */
   readonly survives: (error: unknown) => boolean;
   readonly marks: EntryMarks | undefined;
-  /** Whether any node has answered a request of this watch. */
-  hasAnswered: boolean;
-  /** Whether the last node could not deliver events. If so, the next one must prove that it can. */
-  isSuspect: boolean;
   /** The id of the last event, after which the next connection continues. */
   position: string | undefined;
   isSynced: boolean;
@@ -113,10 +99,16 @@ export function watch(
 ): AsyncGenerator<WatchEvent> {
   const start = (signal: AbortSignal) => {
     const reporter = new ConnectionReporter(options.onConnection);
-    signal.addEventListener("abort", () => reporter.end());
+    const streams = watchStreamsOf(caller);
+    streams.watchCount += Number(!signal.aborted);
+    signal.addEventListener("abort", () => {
+      streams.watchCount -= 1;
+      reporter.end();
+    });
     const state: WatchState = {
       caller,
       options,
+      streams,
       signal,
       reporter,
       hasListener,
@@ -142,13 +134,13 @@ async function* eventsOf(state: WatchState, giveUpMs: number): AsyncGenerator<Wa
   /** Number of nodes in a row that the settings of TLS do not fit. */
   let tlsFailures = 0;
   for (let failures = 0; !isEnded(); failures++) {
-    const permit = await nextPermit(state, tried);
-    if (permit === null) {
+    const connection = await nextConnection(state, tried);
+    if (connection === null) {
       continue;
     }
-    const { endpoint } = permit;
+    const { endpoint } = connection;
     try {
-      for await (const events of receive(state, permit)) {
+      for await (const events of connection.events) {
         if (events.some(({ name }) => name !== "" && name !== "error")) {
           failures = 0;
           state.full = { refusal: null, rounds: 0 };
@@ -164,6 +156,9 @@ async function* eventsOf(state: WatchState, giveUpMs: number): AsyncGenerator<Wa
     } catch (error) {
       if (isEnded()) {
         return;
+      }
+      if (error === notShared) {
+        continue;
       }
       if (!isTemporary(error) && !state.survives(error)) {
         throw error;
@@ -190,9 +185,7 @@ async function* eventsOf(state: WatchState, giveUpMs: number): AsyncGenerator<Wa
         state.full.refusal = error;
         reporter.failed(message);
       } else {
-        state.isSuspect ||= code === "no_leader";
-        reportFailure(reporter, error, best.message);
-        caller.endpoints.failed(endpoint);
+        recordFailure(state, endpoint, error, best.message);
       }
     }
     tried.add(endpoint);
@@ -203,7 +196,10 @@ async function* eventsOf(state: WatchState, giveUpMs: number): AsyncGenerator<Wa
   }
 }
 
-function reportFailure(reporter: ConnectionReporter, error: unknown, reason: string): void {
+function recordFailure(state: WatchState, node: Endpoint, error: unknown, reason: string): void {
+  const { caller, reporter } = state;
+  state.isSuspect ||= hasCode(error, "no_leader");
+  caller.endpoints.failed(node);
   if (error instanceof FlotillaError && isOfOutage(error)) {
     reporter.explain(reason);
   } else if (hasCode(error, "writes_closed")) {
@@ -214,11 +210,31 @@ function reportFailure(reporter: ConnectionReporter, error: unknown, reason: str
   }
 }
 
-/** Chooses the next node, and waits for the watch's turn to connect. Null if the wait has ended. */
-async function nextPermit({ caller, options, signal }: WatchState, tried: ReadonlySet<Endpoint>) {
+/**
+ * Chooses the next node, and the way to its events: a shared stream, or a connection of the watch's
+ * own, for which it waits its turn. Null if that wait has ended.
+ */
+async function nextConnection(state: WatchState, tried: ReadonlySet<Endpoint>) {
+  const { caller, options, signal, streams, position } = state;
   const key = wire.keysOf(options.key).slice(0, 1).map(keyBytes)[0] ?? null;
   await unlessAborted(caller.endpoints.discover(), [signal]).catch(() => {});
-  return caller.permitToOpen(() => caller.endpoints.choose(key, tried, true), signal);
+  const choose = (): Endpoint => caller.endpoints.choose(key, tried, true);
+  const path = wire.watchPath(options, position === undefined);
+  const endpoint = streams.choose(choose(), tried, path);
+  if (endpoint !== null) {
+    const [, query = ""] = path.split("?");
+    const resumed =
+      position === undefined || position === "" ? "" : `&after=${encodeURIComponent(position)}`;
+    return { endpoint, events: streams.receive(state, endpoint, query + resumed) };
+  }
+  const permit = await caller.permitToOpen(choose, signal);
+  if (permit === null) {
+    return null;
+  }
+  const events = receive(state, permit.endpoint, (connection) =>
+    open(state, permit.endpoint, path, connection).finally(permit.release),
+  );
+  return { endpoint: permit.endpoint, events };
 }
 
 /** Ends a round in which all nodes have failed. Returns the pause before the next one. */
@@ -280,91 +296,13 @@ async function* batchesOf(state: WatchState, events: readonly ServerSentEvent[])
   yield run;
 }
 
-/** Receives events through one connection, until it ends or the node no longer works. */
-async function* receive(state: WatchState, { endpoint, release }: Permit) {
-  const { caller, signal, reporter } = state;
-  const connection = new AbortController();
-  const end = (): void => {
-    timer.cancel();
-    connection.abort();
-  };
-  /** Time since which the client waits for data. Null while the user handles an event. */
-  let waitingSinceMs: number | null = now();
-  let isOpen = false;
-  /** Whether the stream itself shows that it works. Not if a proxy drops the header. */
-  let hasLiveness = false;
-  const check = async (): Promise<void> => {
-    void caller.endpoints.discover();
-    const sinceMs = waitingSinceMs;
-    const silentMs = sinceMs === null ? 0 : now() - sinceMs;
-    if (silentMs > (isOpen ? silenceMs : openMsMax)) {
-      connection.abort(new Error("the connection is silent"));
-    } else if (hasLiveness) {
-      if (silentMs > missedBeatsMs) {
-        await sleep(readMs, connection.signal);
-        if (waitingSinceMs === sinceMs) {
-          connection.abort(new Error("the node does not answer"));
-        }
-      }
-    } else if (silentMs >= checkMs / 2) {
-      state.isSuspect = !(await caller.direct.isReady(endpoint.url)) && waitingSinceMs === sinceMs;
-      if (state.isSuspect) {
-        connection.abort(new Error("the node does not answer, or is not ready"));
-      } else if (isOpen && !connection.signal.aborted) {
-        reporter.connected();
-      }
-    }
-    if (!connection.signal.aborted) {
-      timer = after(checkMs, () => void check());
-    }
-  };
-  async function* timed(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
-    for await (const chunk of chunks) {
-      waitingSinceMs = null;
-      yield chunk;
-      waitingSinceMs = now();
-    }
-  }
-  let timer = after(checkMs, () => void check());
-  signal.addEventListener("abort", end);
-  try {
-    const answer = await open(state, endpoint, connection.signal).finally(release);
-    isOpen = state.hasAnswered = true;
-    if (answer.header("content-type")?.startsWith("text/event-stream") === false) {
-      connection.abort(foreignAnswer(endpoint.url));
-      connection.signal.throwIfAborted();
-    }
-    hasLiveness = answer.header(wire.answerNames.liveness) === "true";
-    // A node that is cut off from the others accepts a watch, but has no changes to send.
-    if (!hasLiveness && (!state.isSuspect || (await caller.direct.isReady(endpoint.url)))) {
-      recordWorking(state);
-    }
-    yield* parseEvents(timed(answer.chunks()));
-  } catch (error) {
-    throw connection.signal.aborted ? connection.signal.reason : error;
-  } finally {
-    end();
-    signal.removeEventListener("abort", end);
-  }
-}
-
 /** Asks a node for the events after the last one. `connection` ends the stream. */
-async function open(state: WatchState, endpoint: Endpoint, connection: AbortSignal) {
-  const { caller, options, signal, position } = state;
+async function open(state: WatchState, endpoint: Endpoint, path: string, connection: AbortSignal) {
+  const { caller, signal, position } = state;
   signal.throwIfAborted();
   const resumed = position === undefined ? {} : { [wire.headerNames.lastEventId]: position };
   const headers = { ...resumed, [wire.headerNames.liveness]: "true" };
-  return caller.direct.open(
-    endpoint.url,
-    wire.watchPath(options, position === undefined),
-    headers,
-    connection,
-  );
-}
-
-function recordWorking(state: WatchState): void {
-  state.isSuspect = false;
-  state.reporter.connected();
+  return caller.direct.open(endpoint.url, path, headers, connection);
 }
 
 /**
@@ -381,7 +319,13 @@ function eventOf(
     case "put": {
       const document = wire.documentOf(JSON.parse(data));
       const entry = wire.entryOf(document);
-      return { type: "put", key: entry.key, entry, position, ...wire.transactionIdOf(document) };
+      return {
+        type: "put",
+        key: entry.key,
+        entry,
+        position,
+        ...detailsOf(entry.keyBytes, document),
+      };
     }
     case "delete":
     case "expire": {
@@ -394,7 +338,7 @@ function eventOf(
         ...("key64" in document && { keyBytes: bytes }),
         revision,
         position,
-        ...wire.transactionIdOf(document),
+        ...detailsOf(bytes, document),
       };
     }
     case "synced":
@@ -402,14 +346,15 @@ function eventOf(
       return { type: name, position };
     case "progress":
       return isSynced ? null : { type: "synced", position };
-    case "error": {
-      const problem = wire.documentOf(JSON.parse(data));
-      const message = wire.text(problem["detail"] ?? problem["title"]);
-      throw new NotDoneError({ code: wire.text(problem["code"]), message, problem });
-    }
+    case "error":
+      throw new NotDoneError(failureOfEvent(data));
     default:
       return null;
   }
+}
+
+function detailsOf(key: Uint8Array, document: wire.Document) {
+  return { ...wire.transactionIdOf(document), ...wire.previousOf(key, document) };
 }
 
 /**

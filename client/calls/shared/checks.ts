@@ -119,6 +119,7 @@ const optionsByMethod = {
   watch: {
     ...followed,
     initial: "boolean",
+    previous: "boolean",
     after: "any",
   } satisfies MemberKinds<options.WatchOptions>,
   mirror: {

@@ -158,6 +158,8 @@ export interface WatchOptions extends ConnectionOptions, LoadOptions {
   readonly key?: Key | readonly Key[];
   /** Reports all existing entries first, each as an event of type `put`, unless `after` is set. */
   readonly initial?: boolean;
+  /** Adds the entry before each change to its event, as `previous`. */
+  readonly previous?: boolean;
   /** Continues after the event with this `position`, which an earlier watch has reported. */
   readonly after?: string;
   /** Ends the watch. */

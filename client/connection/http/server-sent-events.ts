@@ -6,6 +6,8 @@ export interface ServerSentEvent {
   /** The shard of a change, and whether more changes of its log entry may follow. */
   readonly shard: string;
   readonly hasMore: boolean;
+  /** The id of the watch, in a stream that several share. */
+  readonly watch: string;
 }
 
 /**
@@ -57,5 +59,6 @@ function eventOf(fields: ReadonlyMap<string, string>): ServerSentEvent {
     data: fields.get("data") ?? "",
     shard: fields.get("shard") ?? "",
     hasMore: fields.has("more"),
+    watch: fields.get("watch") ?? "",
   };
 }

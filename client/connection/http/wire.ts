@@ -188,6 +188,7 @@ export function watchPath(
     readonly prefix?: string | readonly string[];
     readonly key?: Key | readonly Key[];
     readonly initial?: boolean;
+    readonly previous?: boolean;
   },
   isNew: boolean,
 ): string {
@@ -195,6 +196,7 @@ export function watchPath(
     prefix: what.prefix,
     key64: keysOf(what.key).map((key) => toBase64(keyBytes(key), "base64url")),
     initial: isNew && what.initial,
+    previous: what.previous,
   });
 }
 
@@ -353,7 +355,8 @@ export function deleteResultOf(key: Key, document: Document): DeleteResult {
   return { deleted: document["deleted"] === true, ...previousOf(key, document) };
 }
 
-function previousOf(key: Key, { previous }: Document): { readonly previous?: Entry | null } {
+/** Reads the member `previous` of an answer or an event. */
+export function previousOf(key: Key, { previous }: Document): { readonly previous?: Entry | null } {
   if (previous === undefined || previous === null) {
     return previous === null ? { previous } : {};
   }

@@ -1,5 +1,6 @@
 // The cases that each runtime runs against the installed package. They use only what all have.
 import { Flotilla, NotDoneError, OutcomeUnknownError } from "flotilla-client";
+import { followHundred } from "./hundred-watches.mjs";
 
 function same(actual, expected) {
   const textOf = (value) =>
@@ -247,6 +248,10 @@ export const cases = {
     same(keyless, [...new Set(keyless)]);
   },
 
+  async "100 watches share connections while they come and go, and a node is killed"(scene) {
+    await followHundred(scene.view, () => scene.control("kill"));
+  },
+
   async "a killed node"({ view, control }) {
     const events = view.watch({ key: "done" });
     await events.next();
@@ -298,7 +303,8 @@ const steps = {
 
   async keep({ settings: { urls, prefix } }) {
     const view = new Flotilla({ endpoints: urls }).within(prefix);
-    kept = { mirror: await view.mirror(), lock: await view.lock("l", { ttl: "2s" }) };
+    kept = { view, mirror: await view.mirror(), lock: await view.lock("l", { ttl: "2s" }) };
+    await view.mirror();
   },
 
   /** Either they still work, or they say that they do not. */
@@ -306,6 +312,10 @@ const steps = {
     await view.put("k", "new");
     await new Promise((resolve) => setTimeout(resolve, 4000));
     const { mirror, lock } = kept;
+    // A new mirror must not join a stream that has vanished.
+    const fresh = await kept.view.mirror();
+    same(fresh.get("k").text(), "new");
+    await fresh.close();
     if (mirror.isConnected) {
       same(mirror.size, 1);
     } else {

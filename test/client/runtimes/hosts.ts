@@ -48,7 +48,9 @@ export async function install(context: TestContext): Promise<string> {
   context.after(() => rm(project, { recursive: true, force: true }));
   const packed = await npm(root, "run", "-s", "pack:client", "--", "--pack-destination", project);
   await npm(project, "install", "--no-package-lock", join(project, packed.trim()));
-  await cp(join(import.meta.dirname, "cases.mjs"), join(project, "cases.mjs"));
+  for (const file of ["cases.mjs", "hundred-watches.mjs"]) {
+    await cp(join(import.meta.dirname, file), join(project, file));
+  }
   return project;
 }
 
