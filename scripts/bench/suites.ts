@@ -73,7 +73,7 @@ export const suites: Readonly<Record<string, Suite>> = {
   },
   tail: { about: "causes of slow writes [--connections N --slow-ms N]", program: "tail.ts" },
   watch: {
-    about: "idle watchers, and one write that all of them receive [--watchers N]",
+    about: "idle watchers, and one write that all of them receive [--watchers N --shared]",
     program: "watch.ts",
   },
   "many-keys": {

@@ -1,8 +1,10 @@
 import { Agent, request as httpRequest } from "node:http";
+import { Flotilla, type WatchEvent } from "../../client/index.ts";
 
 /** Clients that watch keys, and count the put events that they receive. */
 export class Watchers {
   readonly #agent = new Agent({ keepAlive: false });
+  #client: Flotilla | null = null;
   #events = 0;
   #wanted = Infinity;
   #done: (atMs: number) => void = () => {};
@@ -15,6 +17,20 @@ export class Watchers {
     }
   }
 
+  /** Like `open`, with one client whose watches share a connection. */
+  async openShared(endpoints: string, prefix: string, count: number): Promise<void> {
+    const client = new Flotilla({ endpoints });
+    this.#client = client;
+    const watches = Array.from({ length: count }, () => client.watch({ prefix }));
+    await Promise.all(watches.map((events) => events.next()));
+    const read = async (events: AsyncIterable<WatchEvent>): Promise<void> => {
+      for await (const { type } of events) {
+        this.#take(Number(type === "put"));
+      }
+    };
+    watches.forEach((events) => void read(events));
+  }
+
   /** Waits until `count` more put events have arrived. Resolves to the time of the last event. */
   told(count: number): Promise<number> {
     this.#wanted = this.#events + count;
@@ -23,6 +39,7 @@ export class Watchers {
 
   close(): void {
     this.#agent.destroy();
+    void this.#client?.close();
   }
 
   /**

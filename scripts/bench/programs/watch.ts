@@ -10,6 +10,7 @@ import { usageOf } from "../../lib/process-usage.ts";
 const { values } = parseArgs({
   options: {
     watchers: { type: "string", default: "1000" },
+    shared: { type: "boolean", default: false },
     writes: { type: "string", default: "20" },
     // Several heartbeats. In a shorter time, one garbage collection counts as some percent.
     "idle-seconds": { type: "string", default: "60" },
@@ -49,7 +50,12 @@ async function main(): Promise<void> {
     await delay(idleMs);
     const withoutWatchers = usageOf(node.pid);
     const watchers = new Watchers();
-    await watchers.open(`${node.url}/v1/watch?prefix=bench-`, watcherCount);
+    const openingMs = performance.now();
+    await (values.shared
+      ? watchers.openShared(node.url, "bench-", watcherCount)
+      : watchers.open(`${node.url}/v1/watch?prefix=bench-`, watcherCount));
+    const rate = (1000 * watcherCount) / (performance.now() - openingMs);
+    print("watches opened", `${rate.toFixed(0)} /s`);
     await delay(2000);
     const opened = usageOf(node.pid);
     await delay(idleMs);
