@@ -242,8 +242,10 @@ export class KeyTable {
       return record;
     }
     const id = groupOf(record);
-    // The state lacks the time of a key that waits for its conversion.
-    const own = record.dueMs === null ? null : restOf(record.dueMs, time.lifeMs, record.ttlMs);
+    // A deadline that a transaction only plans has no revision yet, and its whole time. The state
+    // lacks the time of one that waits for its conversion.
+    const dueMs = record.dueMs ?? (record.deadlineRevision === 0 ? Infinity : null);
+    const own = dueMs === null ? null : restOf(dueMs, time.lifeMs, record.ttlMs);
     const expiresInMs = id === null ? own : groups().restOf(id, time.lifeMs);
     return expiresInMs === null ? record : { ...record, expiresInMs };
   }
