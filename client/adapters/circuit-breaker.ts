@@ -30,7 +30,7 @@ const optionsAt: Readonly<Record<string, number>> = {
 /**
  * Fails calls early while the cluster does not answer, or keeps answering `overloaded`. A short
  * `timeout` would also fail large values and long queues, so a small probing read decides instead.
- * A call that fails here keeps running in the client, so a write still arrives after a short outage.
+ * A call that fails here keeps running in the client, so a write can still arrive.
  */
 export class CircuitBreaker {
   readonly #client: Pick<FlotillaClient, "get">;

@@ -12,7 +12,7 @@ const moreMemory = "Raise `--memory-budget`, or spread the clients over more nod
 export const sharedLimits = {
   deadlines: [
     "the memory for deadlines",
-    "Raise `--memory-budget`, or delete or release some of what has a time to live.",
+    "Raise `--memory-budget`, or end some locks, claims or TTL groups.",
   ],
   memory: ["the memory for requests", moreMemory],
   forwarded: ["the room for requests from other nodes", moreMemory],

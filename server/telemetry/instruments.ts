@@ -374,6 +374,11 @@ function declareReplicas(declare: MetricDeclarations<ScrapeState>) {
       "Memory of the deadlines of locks, claims and TTL groups.",
       (each) => dataOf(each)?.deadlineBytes ?? 0,
     ),
+    removalLag: perReplica(
+      "removal_lag_seconds",
+      "Time by which the leader is behind with the removal of keys whose time has ended.",
+      (each) => (each.role === "leader" ? (dataOf(each)?.removalLagMs ?? 0) / 1000 : 0),
+    ),
   };
 }
 

@@ -3,7 +3,7 @@ import type { DueScope } from "../../cluster/multiraft/interfaces/state-machine.
 import { encodeOwnCommand } from "../commands/command-codec.ts";
 import type { Command } from "../commands/commands.ts";
 import type { CheckpointRequest } from "./deadlines/checkpoints.ts";
-import type { DeadlineCosts, Readings } from "./deadlines/deadlines.ts";
+import type { DeadlineCosts, DeadlineId, Readings } from "./deadlines/deadlines.ts";
 import type { KvStateMachineOptions } from "./machine-options.ts";
 import type { ShardTables } from "./shard-tables.ts";
 import { expirationBytesOf } from "./stored-bytes.ts";
@@ -13,6 +13,9 @@ const idle: Command = { type: "ttl_checkpoint", remaining: [] };
 
 /** Minimum time between two log entries that only record the time. */
 const idleMsMin = 1000;
+
+/** Time between two searches of a closed shard for hidden keys. */
+const rewindMs = 2000;
 
 /** Gets an exception about one record, which is tried again later. */
 type OnException = (thrown: unknown) => void;
@@ -27,6 +30,7 @@ export class DueCommands {
   readonly #options: KvStateMachineOptions;
   #levelOfferedMs = -Infinity;
   #timeOfferedMs = -Infinity;
+  #rewoundMs = -Infinity;
 
   constructor(tables: ShardTables, options: KvStateMachineOptions) {
     this.#tables = tables;
@@ -40,6 +44,9 @@ export class DueCommands {
   take(limit: number, scope: DueScope, onException = rethrow): readonly Uint8Array[] {
     const { clock, deadlines, index, idempotency, arcSteps, feed } = this.#tables;
     const { isStopped } = clock;
+    if (this.#tables.restore.isSwitchedOver && this.#options.isStandby?.() !== true) {
+      return this.#removeHidden(limit, scope, onException);
+    }
     if (isStopped && this.#options.isStandby?.() !== true) {
       return [];
     }
@@ -65,6 +72,26 @@ export class DueCommands {
   /** Returns the command that records the time before the node stops, if that is of use. */
   last(): Uint8Array | null {
     return this.#hasTime && this.#hasDeadlines ? (this.#encoded(idle)[0] ?? null) : null;
+  }
+
+  /** A closed shard still removes the keys that it has hidden, or its successor would show them. */
+  #removeHidden(limit: number, scope: DueScope, onException: OnException): readonly Uint8Array[] {
+    const { deadlines, horizon, index } = this.#tables;
+    const now = { ...deadlines.readings(), life: horizon.lifeMs };
+    // The time stands still, so a lost command would never be proposed again.
+    if (!deadlines.hasBacklogOfKeys && now.own - this.#rewoundMs >= rewindMs) {
+      this.#rewoundMs = now.own;
+      index.rewind();
+    }
+    index.readAhead(now, onException);
+    const { bytesOf } = this.#costs(onException);
+    const isHidden = ({ kind }: DeadlineId): boolean => kind === "key" && this.#hasTime;
+    return deadlines.due(
+      limit,
+      { bytesOf: (of) => (isHidden(of) ? bytesOf(of) : null) },
+      scope,
+      now,
+    );
   }
 
   get #hasTime(): boolean {

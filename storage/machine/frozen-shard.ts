@@ -12,7 +12,7 @@ export interface FrozenShard {
   readonly state: FrozenState;
   readonly ownership: Ownership;
   readonly prepared: readonly PreparedPart[];
-  /** The stored time of the expiry clock. */
+  /** The reading of the expiry clock. */
   readonly time: ClockTime;
   readonly isOverdue: IsOverdue;
   readonly level: FeatureLevel;
@@ -37,11 +37,12 @@ export function freezeShard({
   horizon,
   features,
 }: ShardTables): FrozenShard {
+  const { lifeMs, delayMs } = clock.reading();
   return {
     state: store.freeze(scanned),
     ownership: arcs.ownership,
     prepared: [...ledger.parts.values()],
-    time: clock.stored,
+    time: { lifeMs: Math.floor(lifeMs), delayMs: Math.floor(delayMs) },
     isOverdue: horizon.view(),
     level: features.level,
   };

@@ -75,7 +75,7 @@ export function handlersOf(tables: Tables): Handlers {
     restore_discard: (command) => restore.discard(command),
     restore_drop: (command) => restore.drop(command),
     restore_locks: (command) => restore.loadLocks(command),
-    expire: done(endUnlessLocked),
+    expire: done((due) => (restore.isSwitchedOver ? endOverdue(due.key) : endUnlessLocked(due))),
     horizon: done(({ lifeMs }) => tables.horizon.advance(Math.min(lifeMs, clock.stored.lifeMs))),
     ttl_checkpoint: done(({ remaining }) =>
       remaining.forEach((each) => checkpoint(each, clock.entry?.lifeMs ?? null, tables)),
@@ -144,6 +144,9 @@ function endingsOf(tables: Tables, keyCommands: KeyCommands) {
   const endUnlessLocked = (due: PostponedExpiration): void => {
     if (!ledger.postpones(due)) {
       end(due);
+    } else if (due.kind === "key" && tables.clock.entry !== null) {
+      // The copy would take the room of others until the transaction ends.
+      tables.deadlines.removeStale(due, due.deadlineRevision);
     }
   };
   const endOverdue = (key: Uint8Array): void => {

@@ -203,7 +203,7 @@ export class KeyQueries {
   async #scanWithVerdict(query: ScanQuery): Promise<QueryResult> {
     const overdue = new OverdueKeys(this.#tables.horizon, query);
     const answer = await this.#scan(query, overdue);
-    return overdue.hasChanged ? answer : this.#withVerdict(query, answer);
+    return overdue.hasChanged ? answer : this.#withVerdict(query, answer, overdue);
   }
 
   async #scan(query: ScanQuery, overdue: OverdueKeys): Promise<QueryResult> {
@@ -289,7 +289,7 @@ export class KeyQueries {
   }
 
   /** Adds whether the keys that an answer covers have changed after `since`. */
-  #withVerdict(query: ScanQuery, answer: QueryResult): QueryResult {
+  #withVerdict(query: ScanQuery, answer: QueryResult, overdue: OverdueKeys): QueryResult {
     if (query.since === undefined || answer.type !== "scan") {
       return answer;
     }
@@ -300,8 +300,9 @@ export class KeyQueries {
       if (index > answer.appliedIndex) {
         break;
       }
-      searched += events.length;
-      if (searched > searchedChangesMax || events.some(({ key }) => isInside(key, covered))) {
+      const visible = events.filter((event) => !overdue.wasHiddenAtStart(event));
+      searched += visible.length;
+      if (searched > searchedChangesMax || visible.some(({ key }) => isInside(key, covered))) {
         return answer;
       }
     }

@@ -141,6 +141,11 @@ export class KvStateMachine extends StoredMachine implements StateMachine {
     return this.#tables.deadlines.bytes;
   }
 
+  /** See `Deadlines.lateMs`. */
+  get removalLagMs(): number {
+    return this.#tables.deadlines.lateMs;
+  }
+
   /** Returns the kind of deadline that applying a command now could add to memory, or null. */
   deadlineAddedBy({ command, idempotency }: Omit<CommandEnvelope, "request">): DeadlineKind | null {
     const kind = deadlineOf(command, this.view);
@@ -280,6 +285,12 @@ export class KvStateMachine extends StoredMachine implements StateMachine {
       throw this.#restoreFailure;
     }
     return this.#due.take(limit, scope, onException);
+  }
+
+  /** Resolves to whether a switchover has closed the shard, and hidden keys are still to go. */
+  async owesRemovals(): Promise<boolean> {
+    const { restore, index, horizon } = this.#tables;
+    return restore.isSwitchedOver && index.hasKeysUpTo(horizon.lifeMs);
   }
 
   lastCommand(): Uint8Array | null {

@@ -17,6 +17,7 @@ export const commandCases: Readonly<Record<string, Partial<Record<CommandNeed, s
   ls: { all: ["", "--count"], nothing: ["GOOD"] },
   du: { all: [""], nothing: ["GOOD"] },
   incr: { all: ["BADa"] },
+  touch: { all: ["BADa 1m"] },
   cas: { all: ["BADa none 1"] },
   txn: { all: ["txn.json"] },
   watch: { lasts: [""] },

@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { setImmediate } from "node:timers/promises";
 import * as fc from "fast-check";
 import { newJob } from "../../storage/commands/job-state.ts";
 import { latin1Of } from "../../storage/disk/key-ranges.ts";
@@ -259,4 +260,66 @@ test("a job starts at its time of day after the wall clock was far ahead for one
   wallMs += 6000;
   await shard.lead(8000);
   assert.ok(!shard.machine.get(bytes("near")).job?.delayMs);
+});
+
+test("a slow read of an old row does not hide the new delay of its job", async (context) => {
+  const wallMs = Date.UTC(2030, 0);
+  const shard = await ShardHarness.create({ deadlines: { wallClock: () => wallMs } });
+  shard.run(make.put("job", "", { job: { ...newJob, delayMs: 900, atMs: wallMs + 900 } }));
+  await shard.persist();
+  await shard.machine.deadlinesRead();
+  const disk = Promise.withResolvers<void>();
+  const iterate = shard.database.iterate.bind(shard.database);
+  const slowly = (...range) => {
+    const rows = iterate(...range);
+    return {
+      next: (count) => disk.promise.then(() => rows.next(count)),
+      close: () => rows.close(),
+    };
+  };
+  context.mock.method(shard.database, "iterate", slowly, { times: 1 });
+  shard.machine.dueCommands(256, shard.term, "prompt");
+  shard.run(make.put("job", "", delayed(500)));
+  shard.machine.dueCommands(256, shard.term, "prompt");
+  // The read of the delays needs no disk, and ends within some turns.
+  for (let turn = 0; turn < 10; turn++) {
+    await setImmediate();
+  }
+  disk.resolve();
+  await shard.lead(5000);
+  assert.ok(!shard.machine.get(bytes("job")).job?.delayMs);
+});
+
+test("a key that is restored without any time left is absent at once", async () => {
+  const shard = await ShardHarness.create();
+  const restored = (key: string, remainingMs: number) => ({
+    ...{ key: bytes(key), value: bytes("v"), contentType: "", version: 1, group: null },
+    time: { ttlMs: 9000, remainingMs },
+  });
+  const keys = [restored("ended", 0), restored("last", 1)];
+  shard.run({
+    type: "restore_load",
+    attempt: null,
+    groups: [],
+    answers: [],
+    keys,
+    overwrites: true,
+  });
+  assert.deepEqual(
+    keys.map(({ key }) => shard.machine.get(key) !== null),
+    [false, true],
+  );
+  await shard.lead(1000);
+  assert.equal(shard.machine.deadlineCount, 0);
+});
+
+test("a caller that has waited for the remaining time counts in a new window", async () => {
+  const shard = await ShardHarness.create();
+  const count = () => shard.run(make.increment("calls", 1n, { ttlMs: { initialMs: 1000 } }));
+  count();
+  shard.nowMs += 400;
+  shard.nowMs += count().expiresInMs;
+  assert.partialDeepStrictEqual(count(), { created: true, expiresInMs: 1000 });
+  const kinds = shard.changes.flatMap(({ events }) => events.map(({ kind }) => kind));
+  assert.deepEqual(kinds, ["put", "put", "expire", "put"]);
 });

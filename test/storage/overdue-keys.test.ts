@@ -190,6 +190,14 @@ describe("an overdue key behind a backlog", () => {
     }
   });
 
+  test("does not make a page be read again by its removal", async () => {
+    const shard = await overdue();
+    const since = shard.machine.position;
+    await shard.lead(2000);
+    assert.deepEqual(kindsOfKey(shard), ["put", "expire"]);
+    assert.equal((await shard.machine.query({ ...range, since })).isUnchanged, true);
+  });
+
   test("stays while a transaction has locked it, but no further one can lock it", async () => {
     const shard = await crowded();
     shard.run(prepare("a", transaction([get], [exists])));
@@ -198,6 +206,18 @@ describe("an overdue key behind a backlog", () => {
     shard.run(prepare("b", transaction([get])));
     assert.equal(shard.run(prepare("c", transaction([get]))).type, "key_locked");
     shard.run(finish("a", 10 ** 6), finish("b", 10 ** 6));
+    assert.deepEqual(kindsOfKey(shard), ["put", "expire"]);
+  });
+
+  test("is removed although transactions hold a crowd that was due before it", async () => {
+    const shard = await ShardHarness.create();
+    addCrowd(shard);
+    shard.run(make.put("k", "7", { ttlMs: 1000 }));
+    for (let part = 0; part < 10; part++) {
+      const gets = Array.from({ length: 100 }, (_, at) => bytes(`crowd/${100 * part + at}`));
+      shard.run(prepare(`t${part}`, transaction(gets.map((key) => ({ type: "get", key })))));
+    }
+    await shard.lead(3000);
     assert.deepEqual(kindsOfKey(shard), ["put", "expire"]);
   });
 

@@ -99,7 +99,8 @@ export class KeyRecords {
         while (hasDelay && !delays.reaches(key)) {
           await delays.readMore();
         }
-        const remainingMs = dueMs === null ? deadlines.restOf(key) : restOf(dueMs, time.lifeMs);
+        const remainingMs =
+          dueMs === null ? deadlines.restOf(key) : Math.max(1, dueMs - time.lifeMs);
         const delayMs = delay === null ? delays.restOf(key) : restOf(delay.dueMs, time.delayMs);
         const decided = writes.take(key);
         const record = decided === undefined ? stored : this.#recordAfter(stored, decided);

@@ -175,6 +175,12 @@ export class Deadlines {
     return this.#heaps.key.hasBacklog;
   }
 
+  /** Time for which the removal of a key has been due at most. Only the leader knows it. */
+  get lateMs(): number {
+    const { hasBacklog, life } = this.#heaps.key;
+    return hasBacklog ? Math.max(0, this.read("life") - (life.first?.atMs ?? Infinity)) : 0;
+  }
+
   get hasGroups(): boolean {
     return this.#groups > 0;
   }
@@ -220,10 +226,14 @@ export class Deadlines {
     }
   }
 
-  /** Copies a row of the index. An equal copy stays, because its expiration may be under way. */
+  /**
+   * Copies a row of the index. An equal copy stays, because its expiration may be under way. So
+   * does a newer one, because the read may have begun before it.
+   */
   copy(of: DeadlineId, clock: ClockName, atMs: number, revision: Revision): void {
     const known = this.#find(of);
-    if (known?.isIndexed !== true || known.revision !== revision || known.atMs !== atMs) {
+    const isKnown = known?.revision === revision && known.atMs === atMs;
+    if (known?.isIndexed !== true || (!isKnown && known.revision <= revision)) {
       this.#replace(of, { revision, ttlMs: 0, clock, atMs, isIndexed: true });
     }
   }

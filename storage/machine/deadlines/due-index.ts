@@ -127,6 +127,22 @@ export class DueIndex {
     return this.#counts.life > 0 && Math.min(next.dueMs, read?.from.dueMs ?? Infinity) <= now.life;
   }
 
+  /** Resolves to whether the shard has a key that is due at this time or before. */
+  async hasKeysUpTo(lifeMs: number): Promise<boolean> {
+    const { store, owns } = this.#options;
+    const end = rowKeyOf("life", lifeMs + 1, soleRow);
+    const scan = store.scan(stateTable.dueIndex, rowKeyOf("life", 0, soleRow), end);
+    try {
+      let rows = await scan.next(1);
+      while (rows.length > 0 && !rows.some(({ key }) => owns(key.subarray(headBytes)))) {
+        rows = await scan.next(rowsPerStep);
+      }
+      return rows.length > 0;
+    } finally {
+      await scan.close();
+    }
+  }
+
   /** Begins to read the rows that are due soon. Reports each read that has failed. */
   readAhead(now: Readings, onFailed: (error: Error) => void): void {
     if (now.wall < this.#wallMs - aheadMs) {

@@ -109,7 +109,9 @@ export class KeyCommands {
 
   /** Applies an increment or an append. */
   update(command: IncrementCommand | AppendCommand): ResultOf<"increment" | "append"> {
-    const found = this.#keys.findToWrite(command.key);
+    const { key, ttlMs } = command;
+    const opensWindow = typeof ttlMs === "object" && ttlMs !== null && "initialMs" in ttlMs;
+    const found = this.#keys.findToWrite(key, true, opensWindow);
     const refusal = refusalOf(command, found.record, this.#tables);
     if (refusal !== null) {
       return refusal;

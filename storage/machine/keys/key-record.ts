@@ -106,7 +106,9 @@ export function lifeAfter(
       ? endless
       : { ttlMs: groupTtlMs, deadlineRevision: ttl.groupId, dueMs: null };
   }
-  const dueMs = time && dueAfter(time.lifeMs, Math.min(ttl, remainingMs ?? ttl));
+  // A key that is restored without any time left is overdue at once, so nobody can renew it.
+  const restMs = Math.min(ttl, remainingMs ?? ttl);
+  const dueMs = time && (remainingMs === 0 ? 0 : dueAfter(time.lifeMs, restMs));
   return { ttlMs: ttl, deadlineRevision: revision, dueMs };
 }
 

@@ -82,10 +82,14 @@ export class KeyTable {
     return this.#isOverdue(found) ? { ...found, record: null } : found;
   }
 
-  /** Like `find`, for a command that may create the key. Removes an overdue key first. */
-  findToWrite(key: Uint8Array, needsValue = true): FoundKey {
+  /**
+   * Like `find`, for a command that may create the key. Removes an overdue key first. If the command
+   * `opensWindow`, it cannot renew the key, so the key is removed as soon as its time has ended.
+   */
+  findToWrite(key: Uint8Array, needsValue = true, opensWindow = false): FoundKey {
     const found = this.findStored(key, needsValue);
-    if (!this.#isOverdue(found)) {
+    const nowMs = opensWindow ? (this.#options.clock.entry?.lifeMs ?? -1) : -1;
+    if (!this.#isOverdue(found) && (found.record?.dueMs ?? Infinity) > nowMs) {
       return found;
     }
     this.expire(found);

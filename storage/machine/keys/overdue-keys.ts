@@ -37,4 +37,9 @@ export class OverdueKeys {
   wasHidden({ dueMs = Infinity }: ChangeEvent): boolean {
     return dueMs <= (this.#atMs ?? 0);
   }
+
+  /** The same at `since`. Such a removal has changed nothing for a reader. */
+  wasHiddenAtStart({ dueMs = Infinity }: ChangeEvent): boolean {
+    return dueMs <= (this.#sinceMs ?? -1);
+  }
 }

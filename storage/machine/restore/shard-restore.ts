@@ -114,6 +114,11 @@ export class ShardRestore {
     return this.#progress.stage === "loading";
   }
 
+  /** Whether a switchover has closed the shard, and it is no standby yet. */
+  get isSwitchedOver(): boolean {
+    return this.gate.isClosed && this.#progress.stage === "open";
+  }
+
   /** Reads the stage from the current state. */
   reload(): void {
     this.gate.reload();
@@ -141,7 +146,8 @@ export class ShardRestore {
 
   /** Returns whether the shard must refuse a command, because a switchover has closed it. */
   refusesWrite({ type }: Command): boolean {
-    return this.gate.isClosed && this.#progress.stage === "open" && !passesGate(type);
+    const mayBeHidden = type === "expire" && !this.#options.features.predates("stamped_time");
+    return this.isSwitchedOver && !passesGate(type) && !mayBeHidden;
   }
 
   stage({ attempt, stage, revision }: RestoreStageCommand): ResultOf<"restore_stage"> {

@@ -81,6 +81,8 @@ test("a waiting worker does not poll, and gets a due job within a second", async
   const cluster = await startAt(1, () => ({ shards: 2 }));
   await add(cluster, "q/running");
   await take(cluster);
+  // A new leader records its time more often, and a worker looks again if the log has grown.
+  await cluster.pass(20_000);
   const dueMs = await addAll(cluster, 20_000);
   const searches = context.mock.method(cluster.node("n1").router, "chooseKeys");
   assert.equal(await take(cluster, 15_000), null);
@@ -235,7 +237,8 @@ test("backups and a promoted standby have delays, attempts and dead letters", as
   await standby.machine("n1").start();
   await standby.pass(2000);
   await on(standby, "n1", () => new StandbyCommand(world, "last").promote());
-  await startBetween(standby, earliestMs, earliestMs + 18_000);
+  // The backup and the restart can each add about ten seconds.
+  await startBetween(standby, earliestMs, earliestMs + 23_000);
   assert.equal((await fail(standby, "r/")).job.deadLetter?.toString(), "failed/2");
 });
 

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { ApiRequest } from "../../../client/connection/caller.ts";
-import { metaShard } from "../../../cluster/types.ts";
+import { metaShard, ShardId } from "../../../cluster/types.ts";
 import { type ClosureRequest, placeOf } from "../../../server/base/api/restores.ts";
 import { queryNamespaceReplica } from "../../../server/routing/replica-reads.ts";
 import { BackupError } from "../../../storage/backup/targets/backup-error.ts";
@@ -15,6 +15,7 @@ import {
 import type { Target } from "../../../storage/backup/targets/target.ts";
 import type { Command } from "../../../storage/commands/commands.ts";
 import { isWhole } from "../../../storage/commands/restore-commands.ts";
+import { make } from "../../support/shard-harness.ts";
 import { MemoryTarget } from "../node/memory-target.ts";
 import { continuous, startAt, stored, takeBase } from "../node/continuous.ts";
 import { on } from "../node/going-back.ts";
@@ -364,4 +365,32 @@ test("only an intact record with the source's key closes it, or any copy of it",
     assert.equal(!copy.takesWrites, isClosed, copy.events.join("\n"));
     assert.match(copy.events.join("\n"), /promot/);
   }
+});
+
+test("a key that a read has missed on the source stays absent after a switchover", async () => {
+  const { source, standby, standbyId } = await startPair();
+  const keys = Array.from({ length: 1500 }, (_, at) => `code/${at}`);
+  const present = (cluster: ScriptedCluster): number => {
+    const { replicas, router } = cluster.node("n1");
+    return keys.map(bytes).filter((key) => replicas.machine(router.shardOf(key))?.get(key)).length;
+  };
+  const machine = source.node("n1").replicas.machine(ShardId(1)) ?? assert.fail();
+  const dueCommands = machine.dueCommands.bind(machine);
+  let busyUntilMs = Infinity;
+  machine.dueCommands = (limit, term, scope) =>
+    scope === "all" && source.time.now < busyUntilMs ? [] : dueCommands(limit, term, scope);
+  await on(source, "n1", ({ keyspace }, context) =>
+    Promise.all(
+      keys.map((key) =>
+        keyspace.checks.execute(make.put(key, "", { ttlMs: 20_000 }), context, null),
+      ),
+    ),
+  );
+  await source.pass(21_000);
+  assert.equal(present(source), 0);
+  busyUntilMs = source.time.now + 3000;
+  await change(source, { action: "close", standbyId, number: 1 });
+  await source.until(() => Boolean(source.node("n1").meta.closure?.final), 30_000);
+  await on(standby, "n1", () => commandFor(standby, source.target).promote({ closing: 1 }));
+  assert.equal(present(standby), 0);
 });

@@ -131,13 +131,16 @@ export class FeedSource {
       localReads.keepsUp(shard) &&
       (await localReads.confirm(shard, env.clock() + askMs).catch(() => false));
     const [data, namespace] = isCurrent ? [replicas.machine(shard), replicas.namespace(shard)] : [];
+    const owesRemovals = after === null && (await data?.owesRemovals()) === true;
     const feed = (data ?? namespace)?.feed;
     // A segment must not end at a revision whose deletions are not all in the feed yet.
     if (feed === undefined || (after === null && namespace?.isBusy === true)) {
       return null;
     }
     const { revision = 0, keys = 0, isLoading = false } = namespace?.status ?? {};
-    const { goneRevision: gone, newest, next: end } = feed.head;
+    const { goneRevision: gone, next: end } = feed.head;
+    // The final segment of a switchover must wait for these changes.
+    const newest = owesRemovals ? Number.MAX_SAFE_INTEGER : feed.head.newest;
     return {
       ...{ revision: data?.revision ?? revision, closed: data?.closedRevision ?? revision },
       ...{ lastMove: data?.ownership.lastMove ?? 0, isLoading: data?.isLoading ?? isLoading },
