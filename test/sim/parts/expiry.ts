@@ -37,7 +37,7 @@ type Found = Promise<readonly string[]>;
 
 const linearizable = { type: "linearizable" } as const;
 const isFirst = (record?: Pick<KeyRecord, "value"> | null): boolean =>
-  Boolean(record) && text(record!.value) === "first";
+  record !== null && record !== undefined && text(record.value) === "first";
 
 const touchOf = (key: string, { mortals }: Crowd) =>
   make.touch(key, mortals[0]?.ttlMs ?? null, { wantRecord: true });
