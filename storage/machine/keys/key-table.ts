@@ -83,8 +83,8 @@ export class KeyTable {
   }
 
   /**
-   * Like `find`, for a command that may create the key. Removes an overdue key first. If the command
-   * `opensWindow`, it cannot renew the key, so the key is removed as soon as its time has ended.
+   * Like `find`, for a command that may create the key. Removes an overdue key first. A command
+   * that `opensWindow` cannot renew the key, so the key is removed as soon as its time has ended.
    */
   findToWrite(key: Uint8Array, needsValue = true, opensWindow = false): FoundKey {
     const found = this.findStored(key, needsValue);
