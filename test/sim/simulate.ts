@@ -3,7 +3,7 @@ import { tableOf } from "./engine/coverage.ts";
 import { sweep } from "./sweep.ts";
 import { isWorldName, worldOf, type SeedResult, type WorldName } from "./worlds.ts";
 
-const usage = `npm run simulate -- all|node|recovery|transactions|large|resharding|namespaces|archive|histories|copies|commands|core [options]
+const usage = `npm run simulate -- all|node|recovery|transactions|large|resharding|expiry|namespaces|archive|histories|copies|commands|core [options]
 
   all             whole nodes, with a random subset of all workloads, operations and faults
   node            keys, locks and queues under all faults of processes, links and disks
@@ -11,6 +11,7 @@ const usage = `npm run simulate -- all|node|recovery|transactions|large|reshardi
   transactions    transactions over shards
   large           large values
   resharding      shards that are added and removed
+  expiry          crowds of keys that are due together, under wrong wall clocks and upgrades
   namespaces      the stores of etcd clients
   archive         continuous backup, and lists of one moment
   histories       what commands restore from a target of several clusters, copies and wrong clocks
