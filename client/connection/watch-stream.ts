@@ -1,6 +1,6 @@
 import { messageOf } from "../../cluster/errors.ts";
 import { NotDoneError } from "../base/errors.ts";
-import { limit, onAbort, sleep, soon } from "../base/time.ts";
+import { after, limit, onAbort, sleep, soon } from "../base/time.ts";
 import { isAtCapacity, withJitter } from "./backoff.ts";
 import type { Caller } from "./caller.ts";
 import { ConnectionReporter } from "./connection-state.ts";
@@ -17,6 +17,8 @@ const queriesLengthMax = 256 * 1024;
 const attemptsMax = 6;
 const attemptMs = 3000;
 const pauseMsMin = 50;
+/** Time in which a node must accept or refuse a watch, although thousands may be ahead of it. */
+const openMsMax = 30_000;
 /** The answers of a proxy, or of a node of the last release, that takes no streams. */
 const refusingStatuses: readonly unknown[] = [400, 403, 404, 405, 411, 413, 415, 501];
 
@@ -37,6 +39,7 @@ interface Seat {
   readBytes: number;
   /** The error that follows the events. */
   failure: { readonly error: unknown } | null;
+  readonly overdue: { cancel(): void };
   wake: () => void;
 }
 
@@ -74,7 +77,11 @@ export class WatchStream {
   async *join(query: string, reader: EventReader): AsyncGenerator<ServerSentEvent[]> {
     const id = ++this.#lastId;
     const empty = { events: [], readBytes: 0, failure: null, wake: () => {} };
-    const seat: Seat = { id, reader, state: "asked", ...empty };
+    const overdue = after(openMsMax, () => {
+      seat.failure ??= { error: new Error("the node has not accepted the watch in time") };
+      this.#leave(seat);
+    });
+    const seat: Seat = { id, reader, state: "asked", overdue, ...empty };
     const forget = onAbort(reader.signal, () => this.#leave(seat));
     this.#seats.set(id, seat);
     this.#order({ id, query });
@@ -93,6 +100,7 @@ export class WatchStream {
         }
       }
     } finally {
+      overdue.cancel();
       forget();
       this.#leave(seat);
     }
@@ -147,6 +155,9 @@ export class WatchStream {
       void this.#sendOrders();
     } else if (name === "error" && watch === "") {
       throw new NotDoneError(failureOfEvent(data));
+    } else if (this.#name === "" && name !== "") {
+      // After a redirect, `fetch` has sent a GET.
+      throw notShared;
     } else if (seat !== undefined) {
       this.#deliver(seat, event);
     }
@@ -156,6 +167,7 @@ export class WatchStream {
     const { name, id, data } = event;
     if (name === "open") {
       seat.state = "open";
+      seat.overdue.cancel();
       seat.reader.hasAnswered = true;
       return;
     }
@@ -178,7 +190,7 @@ export class WatchStream {
     this.#leave(seat, false);
     if (problem["retryable"] === true && code !== "rate_limited") {
       const isLive = (each: Seat): boolean => each.state === "live";
-      this.options.onTrouble(!isAtCapacity(code) && !this.#seats.values().some(isLive));
+      this.options.onTrouble(!isAtCapacity(code) && ![...this.#seats.values()].some(isLive));
     }
   }
 

@@ -72,7 +72,7 @@ export class WatchStreams {
   #streamTo(endpoint: Endpoint, identity: Readonly<Record<string, string>>): WatchStream {
     const fits = ({ options }: WatchStream): boolean =>
       options.endpoint === endpoint && tokenOf(options.identity) === tokenOf(identity);
-    const found = this.#joinable.values().find(fits);
+    const found = [...this.#joinable].find(fits);
     if (found !== undefined) {
       return found;
     }

@@ -114,6 +114,16 @@ test("With continuous backup,", async (context) => {
     assert.equal((await client.get("b"))?.text(), "1");
   });
 
+  await context.test("the undo of a deleted range spares later writes", async () => {
+    const said = await flotilla(0, endpoints, "del", "--prefix=a/", "--end=a/1", "--yes");
+    const undo = /flotilla (restore .*)$/m.exec(said)?.[1] ?? assert.fail(said);
+    await client.put("a/new", "1");
+    await flotilla(0, ...undo.replaceAll("'", "").split(" "));
+    assert.equal((await client.get("a/0"))?.text(), "old");
+    assert.equal((await client.get("a/new"))?.text(), "1");
+    await client.delete("a/new");
+  });
+
   await context.test("an undo that would only delete is refused", async () => {
     const words = [endpoints, "restore", target, "--at", before, "--exact", "--prefix"];
     assert.match(await flotilla(3, ...words, "b"), /no key began with "b"/);

@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { AsyncLocalStorage } from "node:async_hooks";
 import { describe, test, type TestContext } from "node:test";
+import { Flotilla as FetchClient } from "../../client/browser.ts";
 import { parseEvents } from "../../client/connection/http/server-sent-events.ts";
 import { Flotilla, type FlotillaOptions, type WatchOptions } from "../../client/index.ts";
 import { Budget } from "../../server/base/budget/budget.ts";
@@ -168,16 +169,32 @@ describe("In one client,", () => {
     await assert.rejects(begun(client, { prefix }), /a watch takes up to 100 keys/);
   });
 
-  test("each watch has a connection of its own if a proxy takes no stream", async (context) => {
-    const { url, connect, methods } = await start(context);
-    const endpoints = await startProxy(context, (request, response) =>
-      request.method === "GET"
-        ? forward(url, request, response).then(passOn(response))
-        : response.writeHead(403).end(),
-    );
-    const client = connect({ endpoints });
-    await Promise.all(times(3, () => begun(client, { prefix: "a/" })));
-    assert.deepEqual(methods, ["GET", "GET", "GET"]);
+  for (const [what, answer] of Object.entries({
+    "takes no stream": (response) => response.writeHead(403).end(),
+    "turns the POST into a GET": (response) =>
+      response.writeHead(200).write("event: progress\ndata: {}\n\n"),
+  })) {
+    test(`each watch has a connection of its own if a proxy ${what}`, async (context) => {
+      const { url, connect, methods } = await start(context);
+      const endpoints = await startProxy(context, (request, response) =>
+        request.method === "GET"
+          ? forward(url, request, response).then(passOn(response))
+          : answer(response),
+      );
+      const client = connect({ endpoints });
+      await Promise.all(times(3, () => begun(client, { prefix: "a/" })));
+      assert.deepEqual(methods, ["GET", "GET", "GET"]);
+    });
+  }
+
+  test("watches end when their Worker has no subrequests left", async (context) => {
+    const { url, access } = await start(context);
+    const client = new FetchClient({ endpoints: url, token: access.tokenOf("ann") });
+    context.after(() => client.close());
+    await client.put("a/1", "1");
+    context.mock.method(globalThis, "fetch", () => Promise.reject(Error("Too many subrequests.")));
+    const refused = () => assert.rejects(begun(client, { prefix: "a/" }), /Too many subrequests/);
+    await Promise.all(times(2, refused));
   });
 
   test("watches leave a full node behind a load balancer", async (context) => {

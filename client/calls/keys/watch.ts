@@ -19,7 +19,7 @@ import {
 import { signalsOf, type Caller } from "../../connection/caller.ts";
 import { ConnectionReporter } from "../../connection/connection-state.ts";
 import { type EventReader, receive, recordWorking } from "../../connection/event-connection.ts";
-import { failureOfEvent } from "../../connection/failed-attempt.ts";
+import { failureOfEvent, unanswered } from "../../connection/failed-attempt.ts";
 import type { ServerSentEvent } from "../../connection/http/server-sent-events.ts";
 import * as wire from "../../connection/http/wire.ts";
 import type { Endpoint } from "../../connection/nodes/endpoint.ts";
@@ -159,6 +159,10 @@ async function* eventsOf(state: WatchState, giveUpMs: number): AsyncGenerator<Wa
       }
       if (error === notShared) {
         continue;
+      }
+      const { isRetryable, failure } = unanswered(endpoint.url, error);
+      if (!isRetryable) {
+        throw new NotDoneError(failure);
       }
       if (!isTemporary(error) && !state.survives(error)) {
         throw error;

@@ -25,8 +25,12 @@ export async function undoOfDeletion(
   }
   await sleep(skewMs, caller.closing);
   const restore = commandFor("restore")(schedule.target, continuous.isEncrypted);
-  const command = `${restore} --at ${continuous.now.toISOString()} --prefix=${shellWord(prefix)} --exact`;
-  return `This undoes it, and all later changes with this prefix:\n  ${[command, ...connectionWords(input)].join(" ")}`;
+  const command = `${restore} --at ${continuous.now.toISOString()} --prefix=${shellWord(prefix)}`;
+  // A restore takes no bounds, so `--exact` would destroy later writes outside of them.
+  const isRange = input.isTyped("start") || input.isTyped("end");
+  const words = [command, isRange ? "--on-conflict skip" : "--exact", ...connectionWords(input)];
+  const also = isRange ? "deletions" : "changes";
+  return `This undoes it, and all later ${also} with this prefix:\n  ${words.join(" ")}`;
 }
 
 /** Returns the typed options that choose the cluster. A token stays out of terminals and logs. */

@@ -183,8 +183,9 @@ def test_a_deletion_keeps_its_bounds(client, key, is_once):
     names = [f"{key}{number}" for number in range(7)]
     client.batch(Put(name, "x") for name in names)
     once = key if is_once else None
-    with pytest.raises(ValueError, match="empty"):
-        client.delete_prefix(key, start="", idempotency_key=once)
+    for unset in ({"start": ""}, {"start": None}, {"end": ""}, {"end": None}):
+        with pytest.raises(ValueError, match="empty"):
+            client.delete_prefix(key, **unset, idempotency_key=once)
     client.delete_prefix(key, start=names[1], end=names[6], page_size=2, idempotency_key=once)
     assert [entry.key for entry in client.list(key)] == [names[0], names[6]]
 

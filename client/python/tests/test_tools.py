@@ -11,7 +11,7 @@ from unittest import mock
 import freezegun
 import pytest
 import time_machine
-from support import PATIENCE
+from support import PATIENCE, urls
 
 import flotilla
 
@@ -58,6 +58,21 @@ print(other.dead)
 
 def test_other_greenlets_run_during_a_pause_although_threads_are_not_patched():
     assert subprocess.check_output([sys.executable, "-c", PAUSE], timeout=PATIENCE) == b"True\n"
+
+
+WATCHES = """
+from gevent import monkey; monkey.patch_all(queue=False)
+import sys, flotilla
+
+client = flotilla.Client(sys.argv[1])
+with client.watch(key="a"), client.watch(key="b"):
+    print(True)
+"""
+
+
+def test_several_watches_begin_although_queues_are_not_patched():
+    command = [sys.executable, "-c", WATCHES, urls()[0]]
+    assert subprocess.check_output(command, timeout=PATIENCE) == b"True\n"
 
 
 FROZEN = """

@@ -3,7 +3,9 @@
 import asyncio
 import itertools
 import select
+import signal
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import AsyncExitStack
 
 import pytest
 from support import PATIENCE, begin_at, until, urls
@@ -203,6 +205,23 @@ def test_watches_go_alone_if_their_stream_is_refused(connect, proxy, observer, k
             observer.put(key, "1")
             assert summary(events, 1) == [("put", "1")]
     assert b"".join(proxy.requests).count(b"POST /v1/watch") == 1
+
+
+def test_many_events_do_not_cost_a_busy_loop_its_signals(observer, key):
+    async def main():
+        signalled = asyncio.Event()
+        asyncio.get_running_loop().add_signal_handler(signal.SIGUSR1, signalled.set)
+        async with flotilla.AsyncClient(urls()) as client, AsyncExitStack() as stack:
+            watches = [await stack.enter_async_context(client.watch(key=key)) for _ in range(400)]
+            reads = asyncio.gather(*map(anext, watches))
+            await asyncio.sleep(0.1)
+            # These calls keep the loop busy while the events arrive.
+            observer.put(key, "1")
+            select.select([], [], [], 1)
+            signal.raise_signal(signal.SIGUSR1)
+            await asyncio.wait_for(asyncio.gather(reads, signalled.wait()), PATIENCE / 4)
+
+    asyncio.run(main())
 
 
 def test_events_may_be_split_anywhere():

@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 from dataclasses import replace
 from functools import partial
+from types import EllipsisType
 
 from .calls import Cluster, Request, call, checked_name, target
 from .errors import Failure, FlotillaError, NotDoneError, OutcomeUnknownError
@@ -20,8 +21,8 @@ def delete_prefix(
     cluster: Cluster,
     prefix: str,
     *,
-    start: str | None = None,
-    end: str | None = None,
+    start: str | EllipsisType = ...,
+    end: str | EllipsisType = ...,
     page_size: int | None = None,
     fence: Fence | None = None,
     idempotency_key: str | None = None,
@@ -35,9 +36,11 @@ def delete_prefix(
     if not prefix:
         message = "the prefix must not be empty, because that would delete all keys"
         raise NotDoneError(message, "bad_request")
-    if any(bound is not None and not bound for bound in (start, end)):
-        raise ValueError("start and end must not be empty; give a key, or omit them")
-    deletion = _Deletion(cluster, {"prefix": prefix, "start": start, "end": end}, fence, timeout)
+    bounds = {name: key for name, key in (("start", start), ("end", end)) if key is not ...}
+    # A bound that has no value by mistake must not delete all keys.
+    if not all(bounds.values()):
+        raise ValueError("start and end must not be empty or None; give a key, or omit them")
+    deletion = _Deletion(cluster, {"prefix": prefix, **bounds}, fence, timeout)
     try:
         if once := checked_name(idempotency_key):
             yield from deletion.once(page_size, once)
@@ -58,7 +61,7 @@ class _Deletion:
     def __init__(
         self,
         cluster: Cluster,
-        keys: Mapping[str, str | None],
+        keys: Mapping[str, str],
         fence: Fence | None,
         timeout: Duration | None,
     ):

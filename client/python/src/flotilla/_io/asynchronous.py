@@ -8,6 +8,7 @@ from collections import deque
 from collections.abc import AsyncIterator, Callable
 from dataclasses import replace
 from typing import Any, TypeVar
+from weakref import WeakKeyDictionary
 
 from .._core.calls import this_process
 from .._core.errors import Failure
@@ -67,6 +68,29 @@ class CancelShield:
             self.__exit__()
 
 
+class _Bell:
+    """Wakes many tasks with one byte in their loop's socket, which loses signals if it is full."""
+
+    def __init__(self) -> None:
+        self._wakes = set[Callable[[], None]]()
+        self._has_rung = False
+
+    def ring(self, loop: asyncio.AbstractEventLoop, wake: Callable[[], None]) -> None:
+        self._wakes.add(wake)
+        if not self._has_rung:
+            self._has_rung = True
+            with contextlib.suppress(RuntimeError):  # The loop is closed.
+                loop.call_soon_threadsafe(self._answer)
+
+    def _answer(self) -> None:
+        self._has_rung = False
+        while self._wakes:
+            self._wakes.pop()()
+
+
+_bells = WeakKeyDictionary[asyncio.AbstractEventLoop, _Bell]()
+
+
 async def _wait(wait: Wait) -> None:
     if wait.descriptor is None and wait.wakeup is None:
         return await asyncio.sleep(wait.seconds)
@@ -83,10 +107,10 @@ async def _wait(wait: Wait) -> None:
         if threading.get_ident() == thread:
             wake()
         else:
-            with contextlib.suppress(RuntimeError):  # The loop is closed.
-                loop.call_soon_threadsafe(wake)
+            bell.ring(loop, wake)
 
     if wait.wakeup is not None:
+        bell = _bells.get(loop) or _bells.setdefault(loop, _Bell())
         wait.wakeup.listener = wake_from_any_thread
         if wait.wakeup.is_awake:
             wake()

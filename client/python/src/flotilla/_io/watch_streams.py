@@ -236,8 +236,10 @@ class WatchExchange(Exchange):
             (len(self._streams.watches) > 1 or len(query) > _ALONE_LENGTH_MAX)
             and len(query) <= _SHARED_LENGTH_MAX
             and monotonic() >= self._streams.alone_ends.get(node, 0)
-            # Greenlets cannot wait for a thread if gevent has left threads unpatched.
-            and inspect.isbuiltin(select.select) == inspect.isbuiltin(_thread.start_new_thread)
+            # Greenlets cannot wait for a thread or a queue that is left unpatched.
+            and inspect.isbuiltin(select.select)
+            == inspect.isbuiltin(_thread.start_new_thread)
+            == inspect.isbuiltin(queue.SimpleQueue().get)
         )
 
     def _join(self, step: Send, node: str, query: str) -> Waiting[Outcome]:
