@@ -27,7 +27,7 @@ import {
 import { takeBackup } from "../calls/admin/take-backup.ts";
 import { TerraformStates } from "../calls/admin/terraform.ts";
 import { runBatch } from "../calls/keys/batch.ts";
-import { deletePrefix } from "../calls/keys/delete-prefix.ts";
+import { checkBounds, deletePrefix } from "../calls/keys/delete-prefix.ts";
 import { countKeys, listEntries, type Sizes } from "../calls/keys/list.ts";
 import { putValue, replaceValue } from "../calls/keys/put.ts";
 import { runTransaction } from "../calls/keys/txn.ts";
@@ -253,6 +253,7 @@ export class FlotillaClient implements AsyncDisposable {
     if (prefix === "") {
       throw badRequest("the prefix must not be empty, because that would delete all keys");
     }
+    checkBounds(prefix, options);
     return this.#caller.keepOpenFor(deletePrefix(this.#caller, prefix, options));
   }
 

@@ -218,24 +218,32 @@ export class WatchStream {
 
   async #sendOrders(): Promise<void> {
     while (this.#orders.size > 0 && !this.#closing.signal.aborted) {
-      const sequence = ++this.#sequence;
-      await this.#change({ stream: this.#name, sequence, watches: this.#takeOrders() });
+      await this.#change(++this.#sequence, this.#takeOrders());
     }
     this.#isSending = false;
   }
 
   /** Sends a change until the node has it. Ends the stream if that fails. */
-  async #change(change: object): Promise<void> {
+  async #change(sequence: number, watches: readonly Order[]): Promise<void> {
     const { signal } = this.#closing;
+    const change = { stream: this.#name, sequence, watches };
+    /** The readers whose watches may be paused until this change arrives. */
+    const waiting = watches.flatMap(({ id, read_bytes }) =>
+      read_bytes === undefined ? [] : (this.#seats.get(id)?.reader ?? []),
+    );
     for (let attempt = 0; !signal.aborted; attempt++) {
       const time = limit(attemptMs, [signal]);
       try {
         await (await this.#send("PATCH", change, time.signal)).bytes();
+        waiting.filter((each) => !each.isSuspect).forEach((each) => each.reporter.connected());
         return;
       } catch (error) {
+        waiting.forEach((each) => each.reporter.failed(messageOf(error)));
         if (attempt + 1 === attemptsMax) {
+          // The stream works, so without the answer of a node, a proxy keeps changes from them all.
           // The error of one request must not end watches that the node has accepted.
-          this.#end(error === notShared ? error : new Error(messageOf(error), { cause: error }));
+          const isOfNode = error instanceof NotDoneError && error.code !== "bad_answer";
+          this.#end(isOfNode ? new Error(error.message, { cause: error }) : notShared);
         }
       } finally {
         time.end();

@@ -89,7 +89,20 @@ test("the client, a view and the command delete only between their bounds", asyn
     await assert.rejects(direct.deletePrefix("p/", bounds as never), TypeError);
     await assert.rejects(view.deletePrefix("", bounds as never), TypeError);
   }
-  await assert.rejects(direct.deletePrefix("p/", { start: "5" }), /does not begin with the prefix/);
+  // A node of 0.8.0 would ignore such bounds, so they must be refused without any node.
+  const alone = new Flotilla({ endpoints: await startProxy(context, () => assert.fail("asked")) });
+  context.after(() => alone.close());
+  for (const [bounds, reason] of [
+    [{ start: "5" }, /start does not begin with the prefix/],
+    [{ end: "q/5" }, /end does not begin with the prefix/],
+    [{ start: "p/5", end: "p/2" }, /start must not come after end/],
+  ] as const) {
+    await assert.rejects(alone.deletePrefix("p/", bounds), reason);
+    const given = Object.entries(bounds).map(([name, key]) => `--${name}=${key}`);
+    const { stderr } = await flotilla("del", "--prefix=p/", ...given);
+    assert.match(stderr, reason);
+    assert.doesNotMatch(stderr, /repeat/);
+  }
   assert.equal((await flotilla("del", "--prefix", "p/", "--start=")).code, 2);
   assert.equal((await flotilla("del", "p/{t}1", "--end", "p/{t}1")).code, 2);
   assert.equal(await digits(), "01234567");

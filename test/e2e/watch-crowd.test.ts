@@ -8,7 +8,7 @@ import { Flotilla, type WatchOptions } from "../../client/index.ts";
 import { startCluster } from "../support/cluster.ts";
 import { until } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
-import { forward, startProxy } from "../support/proxy.ts";
+import { forward, passOn, startProxy } from "../support/proxy.ts";
 
 const times = <T>(length: number, make: (at: number) => T) =>
   Array.from({ length }, (_, at) => make(at));
@@ -118,6 +118,35 @@ test("The watches of one client", async (context) => {
     }
     assert.deepEqual(keys.sort(), times(count, (at) => `big/${at}`).sort());
     assert.equal(streams.length, 1);
+  });
+
+  await context.test("get one large change while nobody reads them", async (each) => {
+    const client = connect(each, balancer);
+    const unread = times(100, () => client.watch({ prefix: "wide/" }));
+    await Promise.all(unread.map((events) => events.next()));
+    const other = await follow(client, { key: "last" });
+    const sent = () => metricOf(urls[streams.at(-1)], "watch_events_total");
+    const before = await sent();
+    const value = "x".repeat(100_000);
+    await client.batch(times(16, (at) => ({ op: "put", key: `wide/${at}`, value })));
+    await client.put("last", "1");
+    await until("each has a change", async () => (await sent()) - before > unread.length);
+    await until("the other watch has its change", () => other.seen.length === 1);
+    assert.ok((await sent()) - before <= 2 * unread.length);
+  });
+
+  await context.test("report that they are paused if a proxy holds changes", async (each) => {
+    const held = Promise.withResolvers<void>();
+    const proxy = await startProxy(each, async (request, response) => {
+      await (request.method === "PATCH" && held.promise);
+      await forward(urls[0], request, response).then(passOn(response));
+    });
+    const client = connect(each, proxy);
+    const states: boolean[] = [];
+    const onConnection = ({ isConnected }) => (states.push(isConnected), held.resolve());
+    const mirrors = times(2, () => client.mirror({ prefix: "wide/", onConnection }));
+    assert.equal((await Promise.all(mirrors))[0].size, 16);
+    assert.deepEqual([states[0], states.at(-1)], [false, true]);
   });
 
   await context.test("share a stream through a load balancer", async (each) => {

@@ -58,7 +58,8 @@ describe("DELETE /v1/kv?prefix=", () => {
       "idempotency-key": "range",
     });
     assert.equal(other.json().code, "idempotency_mismatch");
-    for (const bound of ["start=", "end=", "start=1005", "end=s", "end=r/1&end=r/2"]) {
+    const wrong = ["start=", "end=", "start=1005", "end=s", "end=r/1&end=r/2"];
+    for (const bound of [...wrong, "start=r/2&end=r/1"]) {
       assert.equal((await remove(`prefix=r/&${bound}`)).statusCode, 400, bound);
     }
     assert.equal(await countOf("r/"), 15);

@@ -187,6 +187,20 @@ describe("In one client,", () => {
     });
   }
 
+  test("watches go alone if a proxy drops the changes of their stream", async (context) => {
+    const { url, connect } = await start(context);
+    const endpoints = await startProxy(context, (request, response) =>
+      request.method === "PATCH"
+        ? response.destroy()
+        : forward(url, request, response).then(passOn(response)),
+    );
+    const writer = connect();
+    await Promise.all(times(40, (at) => writer.put(`a/${at}`, "x".repeat(50_000))));
+    const client = connect({ endpoints });
+    const mirrors = await Promise.all(times(2, () => client.mirror({ prefix: "a/" })));
+    assert.deepEqual([mirrors[0].size, mirrors[1].size], [40, 40]);
+  });
+
   test("watches end when their Worker has no subrequests left", async (context) => {
     const { url, access } = await start(context);
     const client = new FetchClient({ endpoints: url, token: access.tokenOf("ann") });

@@ -1,11 +1,12 @@
 import {
   afterChange,
+  badRequest,
   FlotillaError,
   NotDoneError,
   OutcomeUnknownError,
 } from "../../base/errors.ts";
 import { limit, now } from "../../base/time.ts";
-import type { Entry } from "../../base/values.ts";
+import { type Entry, keyBytes } from "../../base/values.ts";
 import { retryOnceIfRateLimited } from "../../connection/backoff.ts";
 import { signalsOf, type Caller } from "../../connection/caller.ts";
 import { answerWith, isWorthRepeating } from "../../connection/failed-attempt.ts";
@@ -20,6 +21,19 @@ const keysPerBatch = 128;
 const batchesMax = 8;
 /** A round of batches that takes longer has met a slow link, a busy cluster or the user's limit. */
 const slowRoundMs = 1000;
+
+/** Throws unless the bounds are keys of the prefix, in order. */
+export function checkBounds(prefix: string, { start, end }: DeletePrefixOptions): void {
+  for (const [name, bound] of Object.entries({ start, end })) {
+    if (bound?.startsWith(prefix) === false) {
+      throw badRequest(`${name} does not begin with the prefix; give it as a whole key`);
+    }
+  }
+  const sortable = (key: string): string => String.fromCharCode(...keyBytes(key));
+  if (start && end && sortable(start) > sortable(end)) {
+    throw badRequest("start must not come after end");
+  }
+}
 
 /**
  * Deletes the keys with a prefix, and returns their number. Unlike the signal of `options`, `stop`

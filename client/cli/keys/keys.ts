@@ -3,7 +3,7 @@ import { counted } from "../../../cluster/plural.ts";
 import type { FlotillaClient } from "../../api/flotilla.ts";
 import { OutcomeUnknownError } from "../../base/errors.ts";
 import type { Entry, Key } from "../../base/values.ts";
-import { deletePrefix, throwWorst } from "../../calls/keys/delete-prefix.ts";
+import { checkBounds, deletePrefix, throwWorst } from "../../calls/keys/delete-prefix.ts";
 import { listEntries, type Size } from "../../calls/keys/list.ts";
 import type { DeletePrefixOptions, RangeOptions } from "../../calls/shared/options.ts";
 import type { Caller } from "../../connection/caller.ts";
@@ -91,6 +91,7 @@ export async function del(input: Input, { client, caller }: Connection): Promise
     input.refuse(["key64"], "is for keys, not for --prefix");
   }
   const bounds = boundsOfDeletion(input);
+  checkBounds(prefix ?? "", bounds);
   const keys = [...new Set(input.rest)].map((each) => keyArgument(input, each));
   if (input.has("dryRun")) {
     return listDeletions(

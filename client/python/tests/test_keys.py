@@ -186,6 +186,9 @@ def test_a_deletion_keeps_its_bounds(client, key, is_once):
     for unset in ({"start": ""}, {"start": None}, {"end": ""}, {"end": None}):
         with pytest.raises(ValueError, match="empty"):
             client.delete_prefix(key, **unset, idempotency_key=once)
+    for wrong in ({"start": "0"}, {"end": "~"}, {"start": names[2], "end": names[1]}):
+        with pytest.raises(flotilla.NotDoneError, match="whole keys with the prefix"):
+            client.delete_prefix(key, **wrong, idempotency_key=once)
     client.delete_prefix(key, start=names[1], end=names[6], page_size=2, idempotency_key=once)
     assert [entry.key for entry in client.list(key)] == [names[0], names[6]]
 

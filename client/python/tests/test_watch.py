@@ -207,6 +207,31 @@ def test_watches_go_alone_if_their_stream_is_refused(connect, proxy, observer, k
     assert b"".join(proxy.requests).count(b"POST /v1/watch") == 1
 
 
+def test_a_watch_is_not_idle_while_it_waits_to_be_continued(connect, proxy, observer, key):
+    def delay(piece):
+        if piece.startswith(b"PATCH") and b"PATCH" not in b"".join(proxy.requests):
+            select.select([], [], [], 2)
+        return note(piece)
+
+    note, proxy._note = proxy._note, delay
+    client = connect(proxy.url, timeout=PATIENCE)
+    with client.watch(key=key + "other"), client.watch(key=key, idle=1) as events:
+        for _ in range(12):
+            observer.put(key, "x" * 100_000)
+        assert len(list(events)) == 12
+
+
+def test_watches_go_alone_if_changes_of_their_stream_are_dropped(connect, proxy, observer, key):
+    note = proxy._note
+    proxy._note = lambda piece: None if piece.startswith(b"PATCH") else note(piece)
+    client = connect(proxy.url, timeout=PATIENCE)
+    with client.watch(key=key + "other"), client.watch(key=key, idle=30) as events:
+        for _ in range(12):
+            observer.put(key, "x" * 100_000)
+        assert len(summary(events, 12)) == 12
+    assert b"".join(proxy.requests).count(b"POST /v1/watch") == 1
+
+
 def test_many_events_do_not_cost_a_busy_loop_its_signals(observer, key):
     async def main():
         signalled = asyncio.Event()

@@ -292,6 +292,10 @@ export class MergedStream implements ChangeSink, WatchStream {
   ): AsyncGenerator<WatchItem, boolean> {
     let hasTold = false;
     for (const feed of feeds) {
+      // Otherwise a watch that nobody reads would get a chunk of every shard.
+      while (hasTold && !this.#mustTellState && this.#interruption === null && this.#pauses()) {
+        await this.#woken();
+      }
       const slice = this.#sliceFor(feed);
       if (slice !== null) {
         await slice;

@@ -49,6 +49,9 @@ export async function deletePrefix(
   if (form.start?.length === 0 || form.end?.length === 0) {
     throw new ServiceError("bad_request", "start and end of a deletion must not be empty");
   }
+  if (form.start !== null && form.end !== null && Buffer.compare(form.start, form.end) > 0) {
+    throw new ServiceError("bad_request", "start must not come after end");
+  }
   const bounds = checkedRange(prefix, form);
   const start = form.cursor === null ? null : readCursor(form.cursor, bounds.start, bounds.end);
   const idempotency = idempotencyOf(request, new Uint8Array(0));

@@ -40,6 +40,10 @@ def delete_prefix(
     # A bound that has no value by mistake must not delete all keys.
     if not all(bounds.values()):
         raise ValueError("start and end must not be empty or None; give a key, or omit them")
+    keys = [*bounds.values()]
+    if keys != sorted(keys) or not all(key.startswith(prefix) for key in keys):
+        message = "start and end must be whole keys with the prefix, in this order"
+        raise NotDoneError(message, "bad_request")
     deletion = _Deletion(cluster, {"prefix": prefix, **bounds}, fence, timeout)
     try:
         if once := checked_name(idempotency_key):

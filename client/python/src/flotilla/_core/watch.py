@@ -18,8 +18,8 @@ _CHECK_SECONDS = 2.0
 #: A node that repeats this header sends something every second, and `live` once all shards deliver.
 LIVENESS = {"flotilla-liveness": "true"}
 MISSED_BEATS_SECONDS = 3.0
-#: A value of 8 MiB can take six times as much in JSON.
-_EVENT_BYTES_MAX = 64 << 20
+#: A value of 8 MiB can take six times as much in JSON, and `previous` adds a second one.
+_EVENT_BYTES_MAX = 128 << 20
 TOO_LARGE = Failure("bad_answer", "an event of the watch is too large", retryable=False)
 #: With these codes, the changes may happen in another cluster.
 _CLOSED_CODES = ("writes_closed", "restoring")
@@ -151,14 +151,17 @@ class _Watch:
         parser = EventParser()
         heard = reported = monotonic()
         is_live = not has_beats
+        # Until the node has learnt what a shared watch has read, it may hold events back.
+        unconfirmed = 0
         self._is_in_doubt &= has_beats
         while not parser.is_overfull:
-            left = reported + self._idle - monotonic() if is_live else _CHECK_SECONDS
+            may_idle = is_live and unconfirmed == 0
+            left = reported + self._idle - monotonic() if may_idle else _CHECK_SECONDS
             chunk = yield Read(min(_CHECK_SECONDS, max(0.01, left)))
             if isinstance(chunk, Failure):
                 return chunk
             if chunk is None:
-                is_idle = is_live and self._has_begun and monotonic() - reported >= self._idle
+                is_idle = may_idle and self._has_begun and monotonic() - reported >= self._idle
                 if failure := (yield from self._check(heard, has_beats, is_idle)):
                     return failure
                 if is_idle:
@@ -175,6 +178,9 @@ class _Watch:
                 if fields["event"] == "live":
                     is_live = True
                     self._is_in_doubt = self._has_warned = False
+                elif fields["event"] in ("sent", "confirmed"):
+                    unconfirmed += 1 if fields["event"] == "sent" else -1
+                    reported = monotonic()
                 self._position = fields.get("id") or self._position
                 yield from self._begin()
                 if event := _event_of(fields, self._position or ""):

@@ -114,11 +114,9 @@ class _Stream:
         for seat in self.seats.copy().values():
             seat.wakeup.wake()
 
-    def _note_refusal(self, answer: Outcome, failure: Failure) -> None:
-        is_refusal = isinstance(answer, Answer) and answer.status in _REFUSING_STATUSES
-        if is_refusal and failure.code != "no_such_stream":
-            self._streams.alone_ends[self._key[0]] = monotonic() + _ALONE_SECONDS
-            self._finish(_LEFT)
+    def _go_alone(self) -> None:
+        self._streams.alone_ends[self._key[0]] = monotonic() + _ALONE_SECONDS
+        self._finish(_LEFT)
 
     def _request(self, method: str, document: Document, silence: float) -> Send:
         node, token = self._key
@@ -143,8 +141,9 @@ class _Stream:
     def _receive(self, silence: float) -> Flow[None]:
         node = self._key[0]
         answer = yield self._request("POST", {"watches": self._take_orders()}, silence)
-        if failure := failure_of(answer, node):
-            self._note_refusal(answer, failure)
+        if isinstance(answer, Answer) and answer.status in _REFUSING_STATUSES:
+            return self._go_alone()
+        if failure_of(answer, node):
             return self._finish(answer)
         parser = EventParser()
         while isinstance(chunk := (yield Read(MISSED_BEATS_SECONDS)), bytes):
@@ -183,7 +182,8 @@ class _Stream:
 
     def _send_orders(self, name: str) -> Plan[None]:
         for sequence in itertools.count(1):
-            change = {"stream": name, "sequence": sequence, "watches": self._take_orders()}
+            orders = self._take_orders()
+            change = {"stream": name, "sequence": sequence, "watches": orders}
             for attempt in range(1, _ATTEMPTS_MAX + 1):
                 if self.end is not None:
                     return
@@ -191,10 +191,16 @@ class _Stream:
                 if (failure := failure_of(answer, self._key[0])) is None:
                     break
                 if attempt == _ATTEMPTS_MAX:
+                    # The stream works, so a proxy keeps changes from all nodes.
+                    if failure.code in ("bad_answer", "timeout", "unreachable"):
+                        self._go_alone()
                     # The error of one request must not end watches that the node has accepted.
-                    self._note_refusal(answer, failure)
                     self._finish(replace(failure, retryable=True))
                 yield Sleep(0.025 * (1 << attempt) * rng.uniform(0.5, 1))
+            for order in orders:
+                if "read_bytes" in order and (seat := self.seats.get(order["id"])):
+                    seat.events.append({"event": "confirmed"})
+                    seat.wakeup.wake()
 
 
 class WatchExchange(Exchange):
