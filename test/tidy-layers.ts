@@ -226,7 +226,7 @@ export const layers: Readonly<
 /** The only places where shipped code may import each package. Every dependency needs an entry. */
 export const dependencyPlaces: Readonly<Record<string, string>> = {
   commander: "client/cli/main.ts",
-  "cli-table3": "client/cli/base/output.ts",
+  "string-width": "client/cli/base/output.ts",
   "csv-parse": "client/cli/formats/csv.ts",
   "range-parser": "server/protocols/http/forms/byte-range.ts",
   "@clack/prompts": "client/cli/",

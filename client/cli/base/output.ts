@@ -153,26 +153,18 @@ export async function tableText(
   head: readonly string[],
   rows: readonly (readonly string[])[],
 ): Promise<string> {
-  const { default: Table } = await import("cli-table3");
-  const chars = Object.fromEntries(
-    ["top", "bottom", "left", "right", "mid"].flatMap((side) => [
-      [side, ""],
-      [`${side}-mid`, ""],
-      [`${side}-left`, ""],
-      [`${side}-right`, ""],
-    ]),
-  );
-  const table = new Table({
-    head: head.map((each) => bold(each.toUpperCase())),
-    chars: { ...chars, middle: "  ", "mid-mid": "" },
-    style: { head: [], border: [], "padding-left": 0, "padding-right": 0 },
+  const { default: widthOf } = await import("string-width");
+  const lines = [head.map((each) => bold(each.toUpperCase())), ...rows].flatMap((row) => {
+    const cells = row.map((cell) => cell.split("\n"));
+    const length = Math.max(...cells.map((cell) => cell.length));
+    return Array.from({ length }, (_, at) => cells.map((cell) => cell[at] ?? ""));
   });
-  table.push(...rows.map((row) => [...row]));
-  return table
-    .toString()
-    .split("\n")
-    .map((line) => line.trimEnd())
-    .join("\n");
+  const widths = head.map((_, at) =>
+    lines.reduce((most, line) => Math.max(most, widthOf(line[at] ?? "")), 0),
+  );
+  const padded = (cell: string, at: number): string =>
+    cell + " ".repeat(Math.max(0, (widths[at] ?? 0) - widthOf(cell)));
+  return lines.map((line) => line.map(padded).join("  ").trimEnd()).join("\n");
 }
 
 /** Returns bold text, or plain text if the terminal or `NO_COLOR` does not allow styles. */
