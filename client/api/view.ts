@@ -152,6 +152,11 @@ export class PrefixView {
 
   async deletePrefix(prefix: string, given: calls.DeletePrefixOptions = {}): Promise<number> {
     const options = this.#scope.options(checkDeletionOptions(given, prefix));
+    const own = this.#prefixed("");
+    // With the prefix twice, such a bound would select other keys.
+    if (own !== "" && [options.start, options.end].some((bound) => bound?.startsWith(own))) {
+      throw new TypeError(`in a view, give start and end of deletePrefix without "${own}"`);
+    }
     return this.#client.deletePrefix(this.#prefixed(prefix), this.#withBounds(options));
   }
 

@@ -7,6 +7,7 @@ import type { EventReader } from "./event-connection.ts";
 import type { ServerSentEvent } from "./http/server-sent-events.ts";
 import { headerNames } from "./http/wire.ts";
 import type { Endpoint } from "./nodes/endpoint.ts";
+import { hasXhr } from "./transport/xhr.ts";
 import { WatchStream } from "./watch-stream.ts";
 
 /** Lengths of a path: up to which every proxy takes it, and up to which it fits into a body. */
@@ -37,13 +38,14 @@ export class WatchStreams {
 
   /**
    * Returns the node whose stream a watch should use, or null if it needs a connection of its own.
-   * A client's only watch gets one, because that needs no further requests.
+   * A client's only watch gets one, because that needs no further requests. But all tabs of a
+   * browser have only six connections together, so a page takes no second one.
    */
   choose(best: Endpoint, tried: ReadonlySet<Endpoint>, path: string): Endpoint | null {
     const used = this.#hasEnough ? [...this.#joinable].map((it) => it.options.endpoint) : [];
     const endpoint = used.includes(best) ? best : (used.find((it) => !tried.has(it)) ?? best);
     const isAlone =
-      (this.watchCount === 1 && path.length <= pathLengthMax.alone) ||
+      (this.watchCount === 1 && !hasXhr() && path.length <= pathLengthMax.alone) ||
       path.length > pathLengthMax.shared ||
       now() < (this.#aloneUntilMs.get(endpoint.url) ?? 0);
     return isAlone ? null : endpoint;

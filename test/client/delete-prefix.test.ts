@@ -89,6 +89,7 @@ test("the client, a view and the command delete only between their bounds", asyn
     await assert.rejects(direct.deletePrefix("p/", bounds as never), TypeError);
     await assert.rejects(view.deletePrefix("", bounds as never), TypeError);
   }
+  await assert.rejects(view.deletePrefix("", { end: "p/{t}5" }), /without "p\/"/);
   // A node of 0.8.0 would ignore such bounds, so they must be refused without any node.
   const alone = new Flotilla({ endpoints: await startProxy(context, () => assert.fail("asked")) });
   context.after(() => alone.close());

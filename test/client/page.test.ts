@@ -25,7 +25,9 @@ async function visit(context: TestContext, html: string, kill = async () => {}) 
   const errors: string[] = [];
   page.on("pageerror", (error) => errors.push(error.message));
   const paths: string[] = [];
-  page.on("request", (request) => paths.push(new URL(request.url()).pathname));
+  page.on("request", (request) =>
+    paths.push(`${request.method()} ${new URL(request.url()).pathname}`),
+  );
   await page.route(`${origin}/**`, async (route) => {
     const path = new URL(route.request().url()).pathname;
     if (path.endsWith(".ts")) {
@@ -48,7 +50,9 @@ test("A web page can use the client", { skip: reason ?? false }, async (context)
   context.after(() => server.close());
   const { title, paths } = await visit(context, script((await server.listen()).url));
   assert.equal(title, "hello, watched, true, 1 2 3 4");
-  assert.ok(paths.includes("/v1/combined"));
+  assert.ok(paths.includes("POST /v1/combined"));
+  // A connection of the first watch's own would be a second one for this tab.
+  assert.ok(paths.includes("POST /v1/watch") && !paths.includes("GET /v1/watch"));
 });
 
 test("A web page keeps 100 watches through a kill", { skip: reason ?? false }, async (context) => {

@@ -160,13 +160,7 @@ async function* eventsOf(state: WatchState, giveUpMs: number): AsyncGenerator<Wa
       if (error === notShared) {
         continue;
       }
-      const { isRetryable, failure } = unanswered(endpoint.url, error);
-      if (!isRetryable) {
-        throw new NotDoneError(failure);
-      }
-      if (!isTemporary(error) && !state.survives(error)) {
-        throw error;
-      }
+      throwIfFinal(state, endpoint, error);
       const code = error instanceof FlotillaError ? error.code : "unreachable";
       const message = `${endpoint.url}: ${messageOf(error)}`;
       best = moreInformative<FailureDetails>(best, { code, message });
@@ -197,6 +191,17 @@ async function* eventsOf(state: WatchState, giveUpMs: number): AsyncGenerator<Wa
       tried.clear();
       await sleep(endRound(state, failures), signal);
     }
+  }
+}
+
+/** Throws if the error ends the watch. A runtime that refuses requests will refuse all others. */
+function throwIfFinal(state: WatchState, node: Endpoint, error: unknown): void {
+  const { isRetryable, failure } = unanswered(node.url, error);
+  if (!isRetryable) {
+    throw new NotDoneError(failure);
+  }
+  if (!isTemporary(error) && !state.survives(error)) {
+    throw error;
   }
 }
 
