@@ -157,7 +157,12 @@ export class LevelDatabase implements Database {
       const iterator =
         this.#reader === null
           ? new LevelIterator(this.#level, this.#health, range, options)
-          : new StateIterator(this.#reader.sourcesOf(range), range, options, this.readAhead);
+          : new StateIterator(
+              this.#reader.sourcesOf(range, options.reverse === true),
+              range,
+              options,
+              this.readAhead,
+            );
       if (options.isLasting === true) {
         this.#lasting = [...this.#lasting.filter(({ isOpen }) => isOpen), iterator];
       }

@@ -1,6 +1,7 @@
 import { setImmediate as nextPass } from "node:timers/promises";
 import { CursorMerge } from "./cursor-merge.ts";
 import type { DatabaseIterator, DatabasePair, IterateOptions, KeyRange } from "./database.ts";
+import type { ScanStart } from "./empty-ranges.ts";
 import { StoreFailure } from "./failure.ts";
 import { compareKeys, keyAfter } from "./key-ranges.ts";
 import { type LostRanges, overlaps } from "./lost-ranges.ts";
@@ -14,6 +15,8 @@ export interface ScanSources {
   readonly buffers: readonly { readonly rows: WriteBuffer; readonly moment: number }[];
   readonly tables: TableScan;
   readonly lost: LostRanges;
+  /** Null for a reverse scan. */
+  readonly start: ScanStart | null;
 }
 
 /** One call of `next` or `nextNames`. */
@@ -60,12 +63,18 @@ export class StateIterator implements DatabaseIterator {
   readonly #readAhead: ReadAhead;
   #rest: ScanRest | null = null;
   #step: Promise<unknown> | null = null;
+  /** Set until the scan has found its first row, or has been moved. */
+  #start: ScanStart | null = null;
 
   constructor(sources: ScanSources, range: KeyRange, options: IterateOptions, disk: ReadAhead) {
     this.#sources = sources;
     this.#options = options;
     this.#readAhead = disk;
-    this.seek(range);
+    this.seek({ gte: sources.start?.gte ?? range.gte, lt: range.lt });
+    this.#start = sources.start;
+    if (this.#rest === null) {
+      this.#found(range.lt, 0);
+    }
   }
 
   get isOpen(): boolean {
@@ -73,6 +82,7 @@ export class StateIterator implements DatabaseIterator {
   }
 
   seek({ gte, lt }: KeyRange): void {
+    this.#start = null;
     this.#rest = restOf(gte, lt, this.#options.reverse === true);
   }
 
@@ -139,6 +149,9 @@ export class StateIterator implements DatabaseIterator {
         lost.refuse(partUpTo(rest, keyOf(cursor)));
       }
       if (cursor.valueEnd >= 0) {
+        if (this.#start !== null) {
+          this.#found(keyOf(cursor), step.passed);
+        }
         step.rows.push(step.rowOf(cursor));
         step.bytes += cursor.keyEnd - cursor.keyAt;
         step.bytes += this.#options.keysOnly === true ? 0 : cursor.valueEnd - cursor.valueAt;
@@ -155,7 +168,13 @@ export class StateIterator implements DatabaseIterator {
       }
     }
     lost.refuse(rest);
+    this.#found(rest.lt, step.passed);
     step.rest = null;
+  }
+
+  #found(key: Uint8Array, passed: number): void {
+    this.#start?.found(key, passed);
+    this.#start = null;
   }
 }
 

@@ -2,6 +2,7 @@ import { statSync } from "node:fs";
 import { join } from "node:path";
 import { assert } from "../../cluster/assert.ts";
 import type { KeyRange } from "./database.ts";
+import { EmptyRanges } from "./empty-ranges.ts";
 import { newestLogIn } from "./log-space.ts";
 import type { TableSource } from "./row-sources.ts";
 import type { ScanSources } from "./state-iterator.ts";
@@ -46,6 +47,7 @@ export class StateReader {
   readonly #store: string;
   /** The newest first. LevelDB has at most two buffers. */
   readonly #buffers: LoggedRows[] = [];
+  readonly #empty = new EmptyRanges();
   #isWriting = false;
 
   constructor(store: string, tables: TableSource) {
@@ -72,9 +74,10 @@ export class StateReader {
   }
 
   /** Returns the sources of a range as they are now. */
-  sourcesOf(range: KeyRange): ScanSources {
+  sourcesOf(range: KeyRange, isReverse: boolean): ScanSources {
     const buffers = this.#current().map(({ rows }) => ({ rows, moment: rows.versions }));
-    return { buffers, tables: this.tables.scan(range), lost: this.tables.lost };
+    const start = isReverse ? null : this.#empty.startOf(range);
+    return { buffers, tables: this.tables.scan(range), lost: this.tables.lost, start };
   }
 
   /** Runs a write of these rows. If it rejects, the database must stop. */
@@ -86,6 +89,7 @@ export class StateReader {
     // A log that has grown by the write has taken it. That spares a listing of all tables.
     const hasTaken = newest !== undefined && growthOf(newest) >= rows.bytes;
     (hasTaken ? newest : await this.#findNewest()).rows.addAll(rows);
+    this.#empty.wrote(rows);
     this.#isWriting = false;
     this.tables.follow();
     this.#current();
