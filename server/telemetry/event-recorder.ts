@@ -1,3 +1,4 @@
+import { timeText } from "../../cluster/health/format.ts";
 import type { ClusterMap, NodeState } from "../../cluster/sharding/cluster-map.ts";
 import type { NodeId, ShardId } from "../../cluster/types.ts";
 import type { NodeEnv } from "../routing/node-core.ts";
@@ -55,7 +56,7 @@ export class EventRecorder {
     this.outages.leaderChanged(shard, leader, leaderlessMs ?? 0);
     if (leaderlessMs !== null) {
       const outageMs = Math.round(leaderlessMs);
-      const outage = outageMs === 0 ? "" : `, which had no leader for ${outageMs} ms`;
+      const outage = outageMs === 0 ? "" : `, which had no leader for ${timeText(outageMs)}`;
       this.#options.eventLog.add({
         kind: "leader_changed",
         detail: `${leader} leads shard ${shard}${outage}`,

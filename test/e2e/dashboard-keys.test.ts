@@ -182,6 +182,47 @@ describe("the dashboard's view of keys", needsBrowser, () => {
       }
     });
 
+    await context.test("a large text shows its start, and gets a time to live", async () => {
+      await put("wide/text", "größer ".repeat(300_000));
+      await visit("key=wide/text");
+      assert.match((await shownValue(page)) ?? "", /^(größer ){400}/);
+      await check(page, "large");
+      const keepFor = async (ttl: string) => {
+        await press(page, "Time to live");
+        await page.getByLabel("Time to live").fill(ttl);
+        await press(page, "Save");
+      };
+      await keepFor("7d");
+      await see(page, "7 days left");
+      await keepFor("none");
+      await page.getByText("7 days left").waitFor({ state: "detached" });
+      await see(page, "version 1");
+      await send("DELETE", pathOf("wide/text"));
+    });
+
+    await context.test("a pasted whole key is found from another folder", async () => {
+      await visit("folder=other/");
+      await page.getByRole("searchbox").fill("app/config/limits");
+      await see(page, "Other folders are not searched.");
+      await page.getByRole("searchbox").press("Enter");
+      assert.deepEqual(await entries(page, "1 key"), ["limits"]);
+    });
+
+    await context.test("a list returns after an outage, and a refusal is no doubt", async () => {
+      const { page: other } = await open(`${url}/#/access`);
+      const json = { code: "no_leader", detail: "nothing was done", applied: "no" };
+      await other.route(/delimiter|ttl=keep/, (route) => route.fulfill({ status: 503, json }));
+      await other.goto(`${url}/#/keys?key=readme`);
+      await see(other, "The keys could not be listed.");
+      await press(other, "Edit");
+      await other.getByLabel("Value").fill("refused");
+      await press(other, "Save");
+      await see(other, "Not saved.");
+      await other.unrouteAll();
+      await link(other, "app/").waitFor();
+      await other.context().close();
+    });
+
     await context.test("no edit, deletion or new key overwrites another change", async () => {
       await visit("key=readme");
       await see(page, "hello");
@@ -430,6 +471,12 @@ describe("the dashboard's view of keys", needsBrowser, () => {
         await see(reader.page, "Your token may not read this key.");
         assert.deepEqual(reader.complaints, []);
         await reader.page.context().close();
+
+        const writes = [{ prefix: "in/", permissions: ["write"] }];
+        await sendJson("PUT", "/v1/roles/writer", { grants: writes });
+        const writer = await open(`${url}/#/keys`, { token: await tokenOf("writer", "writer") });
+        await see(writer.page, "also needs the permission read");
+        await writer.page.context().close();
 
         const headers = { authorization: `Bearer ${token}` };
         for (const query of ["prefix=/", `key64=${btoa("top")}`]) {

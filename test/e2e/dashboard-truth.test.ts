@@ -88,6 +88,12 @@ describe("the view of the cluster", needsBrowser, () => {
       assert.deepEqual(complaints, []);
     });
 
+    await context.test("a drain says first that the replicas have no other place", async () => {
+      await page.getByRole("button", { name: "Drain" }).first().click();
+      await page.getByRole("dialog").getByText("cannot finish now").waitFor();
+      await page.getByRole("button", { name: "Cancel" }).click();
+    });
+
     await context.test("another view asks for little, and not for loads or sizes", async () => {
       await page.goto(`${url}/#/requests`);
       const paths = (await requestsOf(page, 5)).filter((path) => !path.includes("debug"));

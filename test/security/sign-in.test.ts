@@ -26,6 +26,8 @@ test(
       await page.getByRole("button", { name: "Sign in" }).click();
     };
     await page.goto(`${cluster.running.urls[0]}/#/keys`);
+    await signIn("“quoted”");
+    await page.getByText("this token is not valid").waitFor();
     await signIn("wrong");
     await page.getByText("the token is unknown").waitFor();
     const unsure = { status: 503, json: { code: "no_leader", detail: "cannot check" } };
@@ -41,7 +43,9 @@ test(
     await page.getByLabel("Value").fill("changed");
     await page.getByRole("button", { name: "Save" }).click();
     await page.getByText("Saved.").waitFor();
-    assert.equal(await page.getByRole("link", { name: "Slow requests" }).count(), 0);
+    await page.getByRole("link", { name: "Slow requests" }).click();
+    await page.getByText("are for users with the permission").waitFor();
+    await page.goBack();
     await page.getByRole("button", { name: "Sign out" }).click();
     await page.getByLabel("Token").waitFor();
 

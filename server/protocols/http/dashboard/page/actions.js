@@ -1,10 +1,10 @@
 import { html, nothing } from "lit-html";
-import { may, request } from "./api.js";
+import { getJson, may, request } from "./api.js";
 import { confirm, tell } from "./dialogs.js";
 import { refresh, state } from "./state.js";
 import { conditionOf, isReached, isUp } from "./verdict.js";
 
-/** @import { ClusterNode, Shard } from "./api.js" */
+/** @import { ClusterNode, Job, Shard } from "./api.js" */
 
 /**
  * Returns whether the user may change a shard, and the shard has the majority to agree. Nodes and
@@ -47,28 +47,29 @@ export function nodeActions(node) {
       Remove
     </button>`;
   }
+  const undrain = () => ask(`Let ${id} have replicas again?`, "Undrain", `/v1/nodes/${id}/undrain`);
+  return condition === "draining"
+    ? html`<button class="quiet" @click=${undrain}>Undrain</button>`
+    : html`<button class="quiet" @click=${() => drain(id)}>Drain</button>`;
+}
+
+/**
+ * Asks before a drain, and says first if the replicas have no other place.
+ *
+ * @param {string} id
+ */
+async function drain(id) {
+  const path = `/v1/nodes/${id}/drain`;
+  /** @type {Job | null} */
+  const plan = await getJson(`${path}?dry_run=1`, { method: "POST" }).catch(() => null);
   const { nodes = [], node_id: answering = "" } = state.cluster ?? {};
   const effect = nodes.every((each) => isUp(each, answering))
     ? "Clients notice nothing."
     : "Another node is down, so the move may have to wait, and clients may notice it.";
-  return condition === "draining"
-    ? html`<button
-        class="quiet"
-        @click=${() => ask(`Let ${id} have replicas again?`, "Undrain", `/v1/nodes/${id}/undrain`)}
-      >
-        Undrain
-      </button>`
-    : html`<button
-        class="quiet"
-        @click=${() =>
-          ask(
-            `Move all replicas away from ${id}? ${effect} You can take it back.`,
-            "Drain",
-            `/v1/nodes/${id}/drain`,
-          )}
-      >
-        Drain
-      </button>`;
+  const question = plan?.waiting
+    ? `The drain of ${id} cannot finish now: ${plan.waiting}. Begin it anyway?`
+    : `Move all replicas away from ${id}? ${effect}`;
+  await ask(`${question} You can take it back.`, "Drain", path);
 }
 
 /**

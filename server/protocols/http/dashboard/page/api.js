@@ -34,7 +34,7 @@
  * @typedef {Static<typeof cluster.sizesSchema>["shards"][number]} ShardSize
  * @typedef {Static<typeof operations.healthSchema>} Health
  * @typedef {Static<typeof usageSchema>} Usage
- * @typedef {{ code: string, detail: string, title: string }} Problem
+ * @typedef {{ code: string, detail: string, title: string, applied: string }} Problem
  */
 
 /** Time after which a broken stream is opened again. */
@@ -53,6 +53,15 @@ export class ApiError extends Error {
     this.status = status;
     this.problem = problem;
   }
+}
+
+/**
+ * Returns whether an error proves that its request has changed nothing.
+ *
+ * @param {unknown} error
+ */
+export function isRefusal(error) {
+  return error instanceof ApiError && (error.status < 500 || error.problem.applied === "no");
 }
 
 /**

@@ -36,6 +36,9 @@ export function formatMs(ms) {
   if (ms === null || ms === undefined || !Number.isFinite(ms)) {
     return "–";
   }
+  if (ms >= 48 * 3_600_000) {
+    return `${Math.round(ms / 86_400_000)} days`;
+  }
   if (ms >= 120_000) {
     const minutes = Math.round(ms / 60_000);
     return minutes >= 120 ? `${Math.round(minutes / 60)} h` : `${minutes} min`;

@@ -1,5 +1,5 @@
 import { html, nothing, render } from "lit-html";
-import { identity, may, storeToken } from "./api.js";
+import { identity, storeToken } from "./api.js";
 import { signIn } from "./dialogs.js";
 import { follow, state } from "./state.js";
 import { formatTime, plural } from "./format.js";
@@ -64,14 +64,10 @@ function page() {
     <header>
       <h1><img src="./dashboard/icon.svg" alt="" width="28" height="28" />Flotilla</h1>
       <nav aria-label="Views">
-        ${Object.entries(views)
-          .filter(([id]) => (id !== "requests" && id !== "backups") || may(access, "metrics"))
-          .map(
-            ([id, { title }]) =>
-              html`<a href="#/${id}" aria-current=${id === current ? "page" : nothing}
-                >${title}</a
-              >`,
-          )}
+        ${Object.entries(views).map(
+          ([id, { title }]) =>
+            html`<a href="#/${id}" aria-current=${id === current ? "page" : nothing}>${title}</a>`,
+        )}
         <a href="./docs">API</a>
       </nav>
       <p class="verdict ${verdict.level}" role="status">

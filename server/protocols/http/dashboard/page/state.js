@@ -221,6 +221,11 @@ function fail(error, isOfCluster) {
  * @param {string | null} token
  */
 export function useToken(token) {
+  // A browser sends no header with other characters.
+  if (/[^ -~]/.test(token ?? "")) {
+    state.refusal = "this token is not valid: it has a character such as a curly quote";
+    return;
+  }
   storeToken(token);
   if (hasUnsaved()) {
     Object.assign(state, { access: null, cluster: null, refusal: null });

@@ -1,5 +1,5 @@
 import { html, nothing } from "lit-html";
-import { ApiError, onlyOnce, request } from "../api.js";
+import { ApiError, isRefusal, onlyOnce, request } from "../api.js";
 import { sentenceView } from "../widgets.js";
 import { arrayOf, bytesOf, decode, nameView } from "./names.js";
 import { mayUse } from "./place.js";
@@ -224,7 +224,7 @@ function fileView(draft, host) {
           id="file-choice"
           name="file"
           type="file"
-          ?required=${isFileOnly}
+          ?required=${isFileOnly && draft.ttl === ""}
           ?disabled=${isSaving}
           @change=${onChange}
         />
@@ -272,15 +272,20 @@ async function save(draft, host) {
   if (isSaving) {
     return;
   }
-  if (base !== null && !isConflict && ttl === "" && !hasInput(draft)) {
+  const keepsValue = base !== null && !hasInput(draft) && (!isConflict || draft.isFileOnly);
+  if (draft.isFileOnly && base === null && file === null) {
+    end(draft, host, null, "This key is gone, so nothing was written.");
+    return;
+  }
+  if (keepsValue && ttl === "") {
     end(draft, host, null, "You have changed nothing, so nothing was written.");
     return;
   }
   const lacksName = draft.key === "" && key.endsWith("/");
-  if (lacksName || !mayUse("write", "", key)) {
+  if (lacksName || !mayUse("write", "", key) || !mayUse("read", "", key)) {
     draft.complaint = lacksName
       ? "Not saved: the key needs a name after the last slash."
-      : "Not saved: your token may not write this key.";
+      : "Not saved: your token needs the permissions read and write for this key.";
     host.redraw();
     return;
   }
@@ -291,29 +296,36 @@ async function save(draft, host) {
     return;
   }
   const textType = indentedJson(text) === null ? "text/plain; charset=utf-8" : "application/json";
-  const headers = {
+  const condition = {
     ...onlyOnce(),
-    "content-type":
-      file === null ? draft.type || textType : file.type || "application/octet-stream",
     ...(base === null ? { "if-none-match": "*" } : { "if-match": `"${base.revision}"` }),
   };
+  const type = file === null ? draft.type || textType : file.type || "application/octet-stream";
+  const headers = { ...condition, "content-type": type };
   const kept = base === null ? "" : "ttl=keep";
   const body = text.replaceAll("\n", draft.lineEnd);
   Object.assign(draft, { isSaving: true, complaint: "" });
   host.redraw();
-  const attempts = await attemptsOf(draft, host);
+  const attempts = keepsValue ? "" : await attemptsOf(draft, host);
   if (attempts === null) {
     return;
   }
   const path = pathOf(key, (ttl === "" ? kept : `ttl=${encodeURIComponent(ttl)}`) + attempts);
   try {
-    await (file === null
-      ? request(path, { method: "PUT", headers, body })
-      : uploadFile(path, headers, file, host.redraw));
+    await (keepsValue
+      ? request(`${path}&op=touch`, { method: "POST", headers: condition })
+      : file === null
+        ? request(path, { method: "PUT", headers, body })
+        : uploadFile(path, headers, file, host.redraw));
     end(draft, host, key, "Saved.");
   } catch (error) {
     const isConflicting = error instanceof ApiError && error.status === 412;
-    if (isConflicting && draft.unconfirmedTtl === ttl && (await holds(key, file ?? body))) {
+    if (
+      isConflicting &&
+      !keepsValue &&
+      draft.unconfirmedTtl === ttl &&
+      (await holds(key, file ?? body))
+    ) {
       end(draft, host, key, "Saved already: the key has exactly this value.");
     } else {
       draft.complaint = await explain(draft, error, ttl);
@@ -380,7 +392,7 @@ async function holds(key, value) {
  */
 async function explain(draft, error, ttl) {
   if (!(error instanceof ApiError) || error.status !== 412) {
-    const isRefused = error instanceof ApiError && error.status < 500;
+    const isRefused = isRefusal(error);
     draft.unconfirmedTtl = isRefused ? draft.unconfirmedTtl : ttl;
     return `${isRefused ? "Not saved." : "Saving was not confirmed."} ${reasonOf(error)}`;
   }

@@ -1,5 +1,6 @@
 import { html, nothing, svg } from "lit-html";
 import { repeat } from "lit-html/directives/repeat.js";
+import { ApiError } from "../api.js";
 import { formatBytes, formatMs, plural } from "../format.js";
 import { sentenceView } from "../widgets.js";
 import { arrayOf, bytesOf, decode, folderOf, nameText, nameView } from "./names.js";
@@ -9,16 +10,19 @@ import { entryOf, readPage, readSizes, reasonOf } from "./store.js";
 /**
  * @import { Bytes } from "./names.js"
  * @import { Place } from "./place.js"
- * @import { Entry } from "./store.js"
+ * @import { Entry, Stored } from "./store.js"
  *
  * @typedef {{ namespace: string, prefix: Bytes, entries: Entry[], cursor: string | null,
- *   complaint: string, isReading: boolean, gone: Set<Bytes>, sizeText?: string }} List
+ *   complaint: string, isReading: boolean, gone: Set<Bytes>, sizeText?: string,
+ *   retryAt?: number }} List
  */
 
 /** Number of entries from which only the filter leads to more. */
 const entriesMax = 500;
 /** Time after the last keystroke at which the filter applies. */
 const typingMs = 250;
+/** Time after which a list that an outage has failed is read again. */
+const retryMs = 3000;
 
 const icons = {
   folder: svg`<path d="M1.5 3.5h4.5l1.5 2h7v7.5h-13z" />`,
@@ -41,18 +45,20 @@ export function forgetList() {
 }
 
 /**
- * Hides a listed key while it does not exist. The pages that were read stay.
+ * Updates a listed key, and hides it while it does not exist. The pages that were read stay.
  *
  * @param {string} namespace
  * @param {Bytes} key
- * @param {boolean} exists
+ * @param {Stored | null} stored
  */
-export function noteKey(namespace, key, exists) {
+export function noteKey(namespace, key, stored) {
   if (list?.namespace !== namespace) {
     return;
   }
-  if (exists) {
+  if (stored !== null) {
     list.gone.delete(key);
+    const entry = list.entries.find((each) => each.kind === "key" && each.key === key);
+    Object.assign(entry ?? {}, { expiresAt: stored.expiresAt });
   } else {
     list.gone.add(key);
   }
@@ -90,6 +96,9 @@ export function folderView(place, redraw) {
     }
   }
   const shown = list;
+  if (shown.entries.length === 0 && Date.now() >= (shown.retryAt ?? Infinity)) {
+    void read(shown, redraw);
+  }
   const { cursor, complaint, isReading, gone } = shown;
   const entries = shown.entries.filter(({ kind, key }) => kind !== "key" || !gone.has(key));
   const refresh = () => {
@@ -208,7 +217,9 @@ function summaryOf({ entries, cursor, complaint, isReading, sizeText }, { folder
   }
   if (entries.length === 0) {
     const empty = folder === "" ? "There are no keys yet." : "There are no keys in this folder.";
-    return filter === "" ? empty : `No name here begins with “${nameText(filter)}”.`;
+    const advice = folder !== "" && filter.includes("/") ? " Enter tries it as a whole key." : "";
+    const scope = `Other folders are not searched.${advice}`;
+    return filter === "" ? empty : `No name here begins with “${nameText(filter)}”. ${scope}`;
   }
   const folders = entries.filter(({ kind }) => kind === "folder").length;
   const counts = [
@@ -259,15 +270,21 @@ function type(event, redraw) {
 }
 
 /**
- * Applies the filter at once. If it is a path, opens its folder.
+ * Applies the filter at once. If it is a path, opens its folder: below this one, or from the top.
  *
  * @param {Event} event
  * @param {() => void} redraw
  */
-function submit(event, redraw) {
+async function submit(event, redraw) {
   event.preventDefault();
   const place = currentPlace();
-  const path = prefixOf(typing === null ? place : { ...place, filter: bytesOf(typing.text) });
+  const filter = typing === null ? place.filter : bytesOf(typing.text);
+  const below = prefixOf({ ...place, filter });
+  const hasKeys = async (/** @type {Bytes} */ prefix) =>
+    mayUse("read", place.namespace, prefix) &&
+    Boolean((await readPage(place.namespace, prefix, null).catch(() => null))?.entries.length);
+  const mayBeWhole = below !== filter && filter.includes("/");
+  const path = mayBeWhole && !(await hasKeys(below)) && (await hasKeys(filter)) ? filter : below;
   const folder = folderOf(path);
   stopTyping();
   location.hash = addressOf({ ...place, folder, filter: path.slice(folder.length) });
@@ -284,12 +301,14 @@ async function read(target, redraw, add = addPage) {
   if (target.isReading) {
     return;
   }
-  Object.assign(target, { isReading: true, complaint: "" });
+  Object.assign(target, { isReading: true, complaint: "", retryAt: Infinity });
   redraw();
   try {
     await add(target);
   } catch (error) {
     target.complaint = `The keys could not be listed. ${reasonOf(error)}`;
+    const isFinal = error instanceof ApiError && error.status < 429;
+    target.retryAt = isFinal ? Infinity : Date.now() + retryMs;
   }
   target.isReading = false;
   redraw();

@@ -1,5 +1,5 @@
 import { html, nothing } from "lit-html";
-import { ApiError, onlyOnce, openStream, request } from "../api.js";
+import { ApiError, isRefusal, onlyOnce, openStream, request } from "../api.js";
 import { confirm } from "../dialogs.js";
 import { formatBytes, formatMs, formatTime } from "../format.js";
 import { sentenceView } from "../widgets.js";
@@ -194,7 +194,7 @@ async function load(open) {
     try {
       open.stored = await readValue(open.namespace, open.key);
       open.absence = open.stored === null ? "There is no such key." : "";
-      noteKey(open.namespace, open.key, open.stored !== null);
+      noteKey(open.namespace, open.key, open.stored);
     } catch (error) {
       open.absence = `The key could not be read. ${reasonOf(error)}`;
       if (error instanceof ApiError && error.status < 429) {
@@ -255,11 +255,11 @@ function preview(open) {
   if (stored === null) {
     return html`${hasFailed ? failure : html`<p class="value hint">${absence}</p>`} ${reload}`;
   }
-  const edit = (/** @type {boolean} */ isFileOnly) => {
+  const edit = (/** @type {boolean} */ isFileOnly, field = ":is(textarea, input)") => {
     beginDraft(key, stored, { isFileOnly });
     say("");
     redraw();
-    focusSoon(".key .edit :is(textarea, input)");
+    focusSoon(`.key .edit ${field}`);
   };
   const toggle = () => {
     open.isRaw = !open.isRaw;
@@ -278,6 +278,7 @@ function preview(open) {
         mayWrite
           ? html`<button ?disabled=${obstacle !== null} @click=${() => edit(false)}>Edit</button>
               <button class="quiet" @click=${() => edit(true)}>Upload</button>
+              <button class="quiet" @click=${() => edit(true, "[name=ttl]")}>Time to live</button>
               <button class="quiet" @click=${() => remove(open, stored)}>Delete</button>`
           : nothing
       }
@@ -350,14 +351,15 @@ async function remove(open, { revision }) {
   try {
     const headers = { ...onlyOnce(), "if-match": `"${revision}"` };
     await request(pathOf(open.key), { method: "DELETE", headers });
-    noteKey("", open.key, false);
+    noteKey("", open.key, null);
     if (current === open) {
       history.replaceState(null, "", addressOf({ ...currentPlace(), key: "" }));
     }
     say(`Deleted ${name}.`);
   } catch (error) {
     const isChanged = error instanceof ApiError && error.status === 412;
-    const failure = `The deletion was not confirmed. ${reasonOf(error)}`;
+    const verdict = isRefusal(error) ? "Not deleted." : "The deletion was not confirmed.";
+    const failure = `${verdict} ${reasonOf(error)}`;
     say(isChanged ? "Not deleted: somebody else has changed this key." : failure, true);
     void load(open);
   }

@@ -129,11 +129,15 @@ function pathView({ namespace, folder }) {
 /** @param {Place} place */
 function newKeyButton(place) {
   const { namespace, folder } = place;
-  const mayCreate = grantedPrefixes("write", "").some(
-    (granted) => folder.startsWith(granted) || granted.startsWith(folder),
-  );
+  const mayHere = (/** @type {"read" | "write"} */ permission) =>
+    grantedPrefixes(permission, "").some(
+      (granted) => folder.startsWith(granted) || granted.startsWith(folder),
+    );
+  if (namespace !== "" || !mayHere("write")) {
+    return nothing;
+  }
   const begin = () => (location.hash = addressOf({ ...place, key: "", isNew: true }));
-  return namespace === "" && mayCreate
+  return mayHere("read")
     ? html`<button class="quiet" @click=${begin}>New key</button>`
-    : nothing;
+    : html`<p class="hint">To add a key here, your token also needs the permission read.</p>`;
 }

@@ -15,12 +15,15 @@ import { percent } from "./place.js";
  */
 
 /**
- * A value with its properties. A large value has a digest, and its bytes are not loaded. Its size
+ * A value with its properties. A large value has a digest, and only its first bytes. Its size
  * is 0 if a proxy hides it. Values in namespaces have no type.
  *
  * @typedef {{ bytes: Uint8Array<ArrayBuffer>, sizeBytes: number, sha256: string | null,
  *   type: string | null, revision: string, version: string, expiresAt: number | null }} Stored
  */
+
+/** Bytes that are loaded of a large value. */
+const startBytes = 4096;
 
 /**
  * Reads one page of the keys and folders with a prefix. The node skips the keys in each folder.
@@ -153,20 +156,24 @@ function storedOfItem({ value = "", encoding, revision, version }) {
 }
 
 /**
- * Returns the size of a large value, or 0. A proxy that compresses an answer removes or changes
- * its length, but leaves a range as it is.
+ * Reads the start and the size of a large value. A proxy that compresses an answer removes or
+ * changes its length, but leaves a range as it is.
  *
  * @param {Bytes} key
- * @param {Headers} whole the headers of the answer with the whole value
+ * @param {Response} whole the answer with the whole value, which is not read
  */
-async function sizeOf(key, whole) {
-  if (whole.has("content-length") && !whole.has("content-encoding")) {
-    return Number(whole.get("content-length"));
-  }
-  const headers = { range: "bytes=0-0", "if-range": `"${whole.get("flotilla-revision")}"` };
+async function startOf(key, whole) {
+  await whole.body?.cancel();
+  const revision = whole.headers.get("flotilla-revision");
+  const headers = { range: `bytes=0-${startBytes - 1}`, "if-range": `"${revision}"` };
   const part = await request(pathOf(key), { headers, cache: "no-store" });
+  if (part.status === 206) {
+    const sizeBytes = Number(part.headers.get("content-range")?.split("/")[1]);
+    return { bytes: new Uint8Array(await part.arrayBuffer()), sizeBytes };
+  }
   await part.body?.cancel();
-  return Number(part.headers.get("content-range")?.split("/")[1] ?? 0);
+  const length = whole.headers.has("content-encoding") ? 0 : whole.headers.get("content-length");
+  return { bytes: new Uint8Array(), sizeBytes: Number(length) };
 }
 
 /**
@@ -178,13 +185,9 @@ async function storedOfAnswer(key, answer) {
   const { headers } = answer;
   const digest = /sha-256=:(.*?):/.exec(headers.get("repr-digest") ?? "")?.[1];
   const bytes = new Uint8Array(digest === undefined ? await answer.arrayBuffer() : []);
-  if (digest !== undefined) {
-    await answer.body?.cancel();
-  }
   const expires = headers.get("flotilla-expires-in-ms");
   return {
-    bytes,
-    sizeBytes: digest === undefined ? bytes.length : await sizeOf(key, headers),
+    ...(digest === undefined ? { bytes, sizeBytes: bytes.length } : await startOf(key, answer)),
     sha256: digest === undefined ? null : Array.from(arrayOf(atob(digest)), hexDigits).join(""),
     type: headers.get("content-type") ?? "application/octet-stream",
     revision: headers.get("flotilla-revision") ?? "",

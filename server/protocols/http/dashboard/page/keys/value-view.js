@@ -13,6 +13,7 @@ const depthMax = 32;
 const coloredMax = 20_000;
 /** SVG is missing, because it can have scripts. */
 const pictureTypes = /^image\/(png|jpeg|gif|webp|avif)\b/;
+const controls = /[\u0000-\u0008\u000e-\u001f]/;
 const jsonToken = /"[^"\\]*(?:\\.[^"\\]*)*"|\{\s*\}|\[\s*\]|[{}[\],:]|[^\s"{}[\],:]+/g;
 
 /**
@@ -25,7 +26,7 @@ const forms = new WeakMap();
 let picture = null;
 
 /**
- * Shows a value as a picture, as JSON, as text or as bytes. Shows only the digest of a large value.
+ * Shows a value as a picture, as JSON, as text or as bytes. Of a large value, shows the start.
  *
  * @param {Stored} stored
  * @param {boolean} [isRaw] whether JSON is shown as it is stored
@@ -33,7 +34,13 @@ let picture = null;
 export function valueView(stored, isRaw = false) {
   const { text, json } = formsOf(stored);
   if (stored.sha256 !== null) {
-    return block(`A large value with the SHA-256\n${stored.sha256}`);
+    // The last character may be cut.
+    const start = new TextDecoder().decode(stored.bytes, { stream: true });
+    const isText = !start.includes("\ufffd") && !controls.test(start);
+    return html`${isText ? block(`${start}…`) : block(hexOf(stored.bytes), "bytes")}
+      <p class="hint digest">
+        This is the start of a large value with the SHA-256 ${stored.sha256}
+      </p>`;
   }
   if (stored.sizeBytes === 0) {
     return html`<p class="value hint">The value is empty.</p>`;
@@ -49,7 +56,7 @@ export function formsOf(stored) {
   let known = forms.get(stored);
   if (known === undefined) {
     const decoded = stored.sha256 === null ? decode(stored.bytes) : null;
-    const text = decoded === null || /[\u0000-\u0008\u000e-\u001f]/.test(decoded) ? null : decoded;
+    const text = decoded === null || controls.test(decoded) ? null : decoded;
     const parts = text === null ? null : indentedJson(text);
     known = { text, json: parts && colored(parts) };
     forms.set(stored, known);
