@@ -109,6 +109,15 @@ test("the client, a view and the command delete only between their bounds", asyn
   assert.equal(await digits(), "01234567");
 });
 
+test("an entry of a list with keysOnly has no value, also in a view", async (context) => {
+  const { direct } = await start(context, 1, (_, pass) => pass());
+  for (const source of [direct, direct.within("p/")]) {
+    const [entry] = await Array.fromAsync(source.list({ keysOnly: true }));
+    assert.throws(() => entry.text(), { code: "value_not_loaded" });
+    assert.ok(JSON.stringify(entry).includes(entry.key));
+  }
+});
+
 test("an interruption of del --prefix begins no batch, and counts all others", async (context) => {
   const env = contextsIn(await temporaryDirectory(context));
   for (const [atMethod, deleted] of [

@@ -1,4 +1,5 @@
 import { idOf } from "../../base/binary-keys.ts";
+import { NotDoneError } from "../../base/errors.ts";
 import { limit } from "../../base/time.ts";
 import { decodeUtf8, type Entry } from "../../base/values.ts";
 import type { Caller } from "../../connection/caller.ts";
@@ -9,6 +10,15 @@ import type { ListOptions, RangeOptions, ReadOptions } from "../shared/options.t
 import { consistencyQuery, isLocalRead, sessionHeaders } from "../shared/read.ts";
 import { PageSize } from "./page-size.ts";
 import { pagesOf, type PageReader } from "./pages.ts";
+
+/** The `value` of an entry in a list of keys. An empty one would pass for the stored value. */
+const unloaded: PropertyDescriptor = {
+  enumerable: false,
+  get(this: Entry): never {
+    const message = `the value of ${this.key} was not loaded: list without keysOnly, or use get`;
+    throw new NotDoneError({ code: "value_not_loaded", message });
+  },
+};
 
 /**
  * Lists entries in the order of their keys. Each yielded array is a page, or a part of one. An
@@ -44,6 +54,9 @@ export async function* listEntries(
       const entry = wire.entryOf(item);
       if (item["is_folder"] === true) {
         Object.assign(entry, { isFolder: true });
+      }
+      if (keysOnly === true && entry.large === undefined) {
+        Object.defineProperty(entry, "value", unloaded);
       }
       if (item["job_state"] !== undefined) {
         jobStates?.set(entry, item["job_state"]);
