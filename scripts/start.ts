@@ -118,10 +118,10 @@ function printLine(id: string, line: string): void {
   let text = line;
   if (line.startsWith("{")) {
     try {
-      const { level, time: _time, node: _node, msg, ...fields } = JSON.parse(line);
+      const { level, time, node: _node, msg, ...fields } = JSON.parse(line);
       const rest = Object.entries(fields).map(([name, value]) => `${name}=${shown(value)}`);
       const mark = level === "info" ? "" : `${String(level).toUpperCase()} `;
-      text = [`${mark}${msg}`, ...rest].join("  ");
+      text = [`${new Date(time).toLocaleTimeString("en-GB")} ${mark}${msg}`, ...rest].join("  ");
     } catch {
       // The line is not valid JSON. Print it unchanged.
     }

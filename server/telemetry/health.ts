@@ -230,7 +230,7 @@ function whyUnserved(shard: ShardHealth): string | null {
 
 function whyNotReady(replica: ReplicaHealth): string | null {
   if (replica.isQuarantined) {
-    return "quarantined: it lost or differs in acknowledged entries and waits for a snapshot";
+    return "waiting for a copy from the leader, because its own data is missing or differs";
   }
   if (replica.isReceivingSnapshot) {
     return "receiving a snapshot";

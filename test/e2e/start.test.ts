@@ -62,6 +62,7 @@ test("npm start says how to kill a node, and takes commands from another termina
     Promise.resolve(run.output.includes("More:") || null),
   );
 
+  assert.match(run.output, /^n\d \| \d\d:\d\d:\d\d \w/m);
   const [, page = ""] = /See it: +(\S+)/.exec(run.output) ?? [];
   const [, id = ""] = /Kill a node: +npm start -- .* kill (n\d)/.exec(run.output) ?? [];
   assert.deepEqual(await finish([data, "kill", id]), [0, `${id}: done`]);

@@ -93,7 +93,7 @@ test("a node is not ready after its start until its replicas have caught up", ()
     [{ leader: null }, /no leader/],
     [{ commitIndex: 1501 }, /catching up: 1001 entries/],
     [{ hasBeenCurrent: false }, /catching up/],
-    [{ isQuarantined: true }, /quarantined/],
+    [{ isQuarantined: true }, /waiting for a copy/],
     [{ isReceivingSnapshot: true }, /snapshot/],
   ];
   for (const [change, reason] of cases) {

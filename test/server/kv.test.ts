@@ -192,10 +192,11 @@ describe("keys over HTTP", () => {
     const less = await server.request({ method: "POST", url: `${url}-1` });
     assert.equal(less.statusCode, 200);
     assert.equal(less.json<{ value: string }>().value, "9007199254740993000000000");
-    await put("counter", "abc");
+    await put("counter", "5\n");
     const refused = await server.request({ method: "POST", url: "/v1/kv/counter?op=increment" });
     assert.equal(refused.statusCode, 422);
     assert.equal(refused.json<{ code: string }>().code, "not_a_number");
+    assert.match(refused.body, /line end/);
   });
 
   test("the name of a parameter may be escaped", async () => {

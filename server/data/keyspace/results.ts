@@ -87,7 +87,7 @@ function refusalOf(
     case "not_a_number":
       return new ServiceError(
         "not_a_number",
-        `the value is not a decimal integer of up to ${numberDigitsMax} digits`,
+        `the value is not a decimal integer of up to ${numberDigitsMax} digits; it may have no space and no line end, which \`echo\` adds`,
         { shard },
       );
     case "value_too_large":
