@@ -9,6 +9,8 @@ const inherited =
 
 const env = {
   ...Object.fromEntries(Object.entries(process.env).filter(([name]) => !inherited.test(name))),
+  // From npm 12 on, an installation from a git URL needs this.
+  npm_config_allow_git: "all",
   npm_config_audit: "false",
   npm_config_fund: "false",
 };

@@ -29,7 +29,11 @@ export function shellWith(node = process.execPath): NodeJS.ProcessEnv {
 
 /** Runs npm in a folder, and resolves to its output. */
 export function npm(cwd: string, ...args: readonly string[]): Promise<string> {
-  const settings = { npm_config_audit: "false", npm_config_prefer_offline: "true" };
+  const settings = {
+    npm_config_allow_git: "all",
+    npm_config_audit: "false",
+    npm_config_prefer_offline: "true",
+  };
   return runWell("npm", args, { cwd, env: { ...shellWith(), ...settings }, timeoutMs });
 }
 
