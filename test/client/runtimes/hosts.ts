@@ -22,11 +22,15 @@ export const versions = {
   "react-dom": "19.3.1",
 };
 
+/** The oldest releases that client/README.md allows. */
+export const oldest = { bun: "1.4.0", deno: "2.7.1" };
+
 /** The oldest date that client/README.md allows, and a recent one. */
 export const compatibilityDates = ["2024-11-11", "2026-12-01"] as const;
 
 const cache = process.env["XDG_CACHE_HOME"] ?? join(homedir(), ".cache");
 const home = join(cache, "flotilla", "runtimes", Object.values(versions).join("_"));
+const oldestHome = join(home, "..", Object.values(oldest).join("_"));
 const quiet = { DO_NOT_TRACK: "1", DENO_NO_UPDATE_CHECK: "1", NEXT_TELEMETRY_DISABLED: "1" };
 
 /** The project of one run, and the cluster for the examples of the README. */
@@ -35,14 +39,18 @@ export interface Site {
   readonly endpoints: string;
   /** File with the authority of the node with TLS. */
   readonly ca: string;
+  /** Whether Bun and Deno run in their oldest releases. */
+  readonly isOldest?: boolean;
 }
 
 /** Returns a new project with the packed client and the cases. The runtimes are above it. */
 export async function install(context: TestContext): Promise<string> {
-  const mark = join(home, "installed");
-  if (!existsSync(mark)) {
-    await npm(await emptyProject(home, { dependencies: versions }), "install", "--ignore-scripts");
-    await writeFile(mark, "");
+  for (const [folder, dependencies] of Object.entries({ [home]: versions, [oldestHome]: oldest })) {
+    const mark = join(folder, "installed");
+    if (!existsSync(mark)) {
+      await npm(await emptyProject(folder, { dependencies }), "install", "--ignore-scripts");
+      await writeFile(mark, "");
+    }
   }
   const project = await emptyProject(await mkdtemp(join(home, "project-")));
   context.after(() => rm(project, { recursive: true, force: true }));
@@ -55,15 +63,15 @@ export async function install(context: TestContext): Promise<string> {
 }
 
 /** Returns the program that a runtime's package has for this platform. */
-export function programOf(name: "node" | "bun" | "deno" | "workerd"): string {
-  const pattern = `${home}/node_modules/@{oven,deno,cloudflare}/*/{,bin/}${name}`;
+export function programOf(name: "node" | "bun" | "deno" | "workerd", folder = home): string {
+  const pattern = `${folder}/node_modules/@{oven,deno,cloudflare}/*/{,bin/}${name}`;
   return name === "node" ? process.execPath : (globSync(pattern).sort()[0] ?? assert.fail(name));
 }
 
 /** Returns the arguments and the options with which Node.js, Bun or Deno run a file. */
 export function commandOf(
   name: "node" | "bun" | "deno",
-  { project }: Site,
+  { project, isOldest }: Site,
   file: string,
   hosts = "127.0.0.1",
 ) {
@@ -73,7 +81,11 @@ export function commandOf(
     deno: ["run", `--allow-net=${hosts}`, "--no-prompt"],
   };
   const env = { ...shellWith(), ...quiet, DENO_DIR: join(project, "deno") };
-  return [programOf(name), [...flags[name], file], { cwd: project, env }] as const;
+  return [
+    programOf(name, isOldest ? oldestHome : home),
+    [...flags[name], file],
+    { cwd: project, env },
+  ] as const;
 }
 
 /** Returns the example of client/README.md that begins with the name of this file. */

@@ -142,6 +142,13 @@ test("The packed client", async (context) => {
     });
   }
 
+  for (const name of ["bun", "deno"] as const) {
+    await context.test(`in ${name} ${hosts.oldest[name]}`, async (runtime) => {
+      const host = await hosts.startServer(runtime, name, { ...site, isOldest: true });
+      await runCases(runtime, host, { tls: { ca: await readFile(ca, "utf8") } });
+    });
+  }
+
   for (const date of hosts.compatibilityDates) {
     await context.test(`in workerd ${hosts.versions.workerd} as of ${date}`, async (runtime) => {
       const host = await hosts.startWorkers(runtime, date, site);
