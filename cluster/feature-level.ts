@@ -6,7 +6,7 @@
  * The cluster map holds the level of the cluster. Each data shard then raises its own level with an
  * entry in its log.
  *
- * docs/upgrade.md says which release understands which level.
+ * CHANGELOG.md says which release understands which level.
  * How to add a feature: storage/machine/README.md.
  */
 export type FeatureLevel = number;
