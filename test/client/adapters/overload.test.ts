@@ -67,7 +67,7 @@ describe("while a node refuses writes", { concurrency: true, timeout: limits.set
 
   test("a cache keeps no old value, although its calls have given up", async (context) => {
     const { client, node } = await start(context);
-    const store = new KeyvFlotilla(client, { timeout: 200 });
+    const store = new KeyvFlotilla(client);
     await Promise.all([store.set("replaced", "old"), store.set("deleted", "old")]);
     node.refusals = Infinity;
     await assert.rejects(store.set("replaced", "new"), refused);
