@@ -203,12 +203,12 @@ async function measure(
     diskBytes: await noteDisk(),
   });
   try {
-    const churn =
-      plan.churnSeconds > 0 &&
-      (await withCost(store, () => runChurn(send, plan.churnSeconds, look)));
     await acquire(send, "dead");
     const readySeconds = await restart();
     const lockSeconds = (await timeOf(() => acquire(send, "next"))) / 1000;
+    const churn =
+      plan.churnSeconds > 0 &&
+      (await withCost(store, () => runChurn(send, plan.churnSeconds, look)));
     return { ...figures, readySeconds, lockSeconds, ...(churn && { churn }) };
   } finally {
     close();
