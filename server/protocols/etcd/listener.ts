@@ -26,6 +26,7 @@ import { closedCluster, etcdErrors, notOpen, own } from "./errors.ts";
 import { repairFirstCall } from "./first-call.ts";
 import { Handshakes } from "./handshakes.ts";
 import type { EtcdParts } from "./parts.ts";
+import { backlog } from "../shared/node-http.ts";
 
 /** Estimated processor time of a handshake. */
 const handshakeMs = 1;
@@ -42,8 +43,6 @@ const windowBytes = 4 * 1024 * 1024;
 const callsMax = 512;
 /** A client has to connect again long before the ids of its streams run out at 2^31. */
 const streamIdMax = 2 ** 30;
-/** Connections that the system keeps until they are accepted. Linux has a limit of its own. */
-const backlog = 4096;
 const expired = own("Unavailable", "the client certificate has expired; connect again");
 const distrusted = own("Unavailable", "the trusted authorities have changed; connect again");
 const exhausted = own("Unavailable", "the connection has made too many calls; connect again");

@@ -4,6 +4,7 @@ import { formatAddress } from "../../../cluster/transport/probe.ts";
 import { advertised, listenHost } from "../../base/config/addresses.ts";
 import { pause, soon, systemTimers as timers } from "../../base/runtime/timers.ts";
 import { type App, type AppOptions, buildApp } from "./app.ts";
+import { backlog } from "../shared/node-http.ts";
 
 /** Longest wait of a draining server for idle connections to send their last request. */
 const drainMaxMs = 2000;
@@ -58,7 +59,7 @@ export class HttpServer {
     });
     const host = listenHost(config.httpHost);
     await freePort?.();
-    await app.fastify.listen({ host, port: config.httpPort });
+    await app.fastify.listen({ host, port: config.httpPort, backlog });
     const address = server.address();
     this.#port = typeof address === "object" && address !== null ? address.port : config.httpPort;
   }
@@ -186,7 +187,7 @@ async function sharePort(http: NetServer, host: string, port: number): Promise<N
   // HTTP servers use the same options for their own connections.
   const options = { allowHalfOpen: true, noDelay: true };
   const listener = createServer(options, (socket) => http.emit("connection", socket));
-  listener.listen({ host, port, reusePort: true });
+  listener.listen({ host, port, reusePort: true, backlog });
   await once(listener, "listening");
   return listener;
 }

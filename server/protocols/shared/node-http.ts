@@ -4,3 +4,9 @@
  */
 export const { createServer, IncomingMessage, STATUS_CODES } =
   process.getBuiltinModule("node:http");
+
+/**
+ * Connections that the system keeps until they are accepted. Linux has a limit of its own. A client
+ * that finds no room during a stall waits for the next attempt of its TCP, seconds later.
+ */
+export const backlog = 4096;
