@@ -137,6 +137,7 @@ export function tablesOf(
     ledger,
     arcs: () => arcs,
     isStopped,
+    isRestoring: () => restore.isRunning,
   });
   const data = dataTablesOf(time, options, () => arcs);
   const { features, locks, groups, deadlines, index, queues, idempotency } = data;
@@ -181,12 +182,13 @@ interface ExpiryContext {
   readonly ledger: TransactionLedger;
   readonly arcs: () => ShardArcs;
   readonly isStopped: () => boolean;
+  readonly isRestoring: () => boolean;
 }
 
 function timeTablesOf(
   { store, nextRevision }: TableOptions,
   { deadlines: options }: KvStateMachineOptions,
-  { ledger, arcs, isStopped }: ExpiryContext,
+  { ledger, arcs, isStopped, isRestoring }: ExpiryContext,
 ): TimeTables {
   const clock = new ExpiryClock({ store, clock: options.clock, isStopped });
   const checkpoints = new Checkpoints(options);
@@ -198,7 +200,13 @@ function timeTablesOf(
     clock,
     deadlines,
     index: new DueIndex({ store, deadlines, owns, reofferMs: options.reofferMs }),
-    horizon: new Horizon({ store, nextRevision, ledger, transfer: () => arcs().transfer }),
+    horizon: new Horizon({
+      store,
+      nextRevision,
+      ledger,
+      isRestoring,
+      transfer: () => arcs().transfer,
+    }),
     oldRows: new OldRows(store, deadlines),
     checkpoints,
     clockOffers: new ClockOffers(options, clock, checkpoints),

@@ -313,6 +313,23 @@ test("a key that is restored without any time left is absent at once", async () 
   assert.equal(shard.machine.deadlineCount, 0);
 });
 
+test("a standby counts such a key once and can delete it, and hides it when it opens", async () => {
+  const shard = await ShardHarness.create();
+  const stage = (stage: string) =>
+    shard.run({ type: "restore_stage", attempt: 1, stage, revision: 100 });
+  const keys = ["deleted", "ended"].map((key) => ({
+    ...{ key: bytes(key), value: bytes("v"), contentType: "", version: 1, group: null },
+    time: { ttlMs: 9000, remainingMs: 0 },
+  }));
+  const load = { type: "restore_load", attempt: 1, groups: [], answers: [], overwrites: true };
+  stage("loading");
+  shard.run({ ...load, keys });
+  shard.run({ ...load, keys });
+  shard.run({ type: "restore_drop", attempt: 1, keys: [keys[0].key], groups: [] });
+  assert.equal(stage("open").keys, 1);
+  assert.equal(shard.machine.get(keys[1].key), null);
+});
+
 test("a caller that has waited for the remaining time counts in a new window", async () => {
   const shard = await ShardHarness.create();
   const count = () => shard.run(make.increment("calls", 1n, { ttlMs: { initialMs: 1000 } }));

@@ -14,6 +14,8 @@ export interface HorizonOptions extends TableOptions {
   readonly ledger: Pick<TransactionLedger, "parts">;
   /** Returns the shard's part in an arc move. */
   readonly transfer: () => ArcTransfer | null;
+  /** Returns whether a whole restore, or a standby, is filling or emptying the shard. */
+  readonly isRestoring: () => boolean;
 }
 
 interface HorizonRow {
@@ -102,13 +104,19 @@ export class Horizon {
    *
    * For the keys that another shard is copying, the horizon stands still. That shard would not
    * learn that they are hidden, but it does learn of their removal.
+   *
+   * A key that is restored without any time left is hidden only when its shard opens. Until then,
+   * the restore must be able to count, compare and delete it.
    */
   passed(): IsOverdue {
     const { lifeMs, moveId, movingMs } = this.#row;
     const exported = this.#exported();
     const moving = exported?.id === moveId ? exported.arcs : null;
+    const firstMs = this.#options.isRestoring() ? 1 : 0;
     return (key, dueMs) =>
-      dueMs <= lifeMs && (moving === null || dueMs <= movingMs || !containsKey(moving, key));
+      dueMs <= lifeMs &&
+      dueMs >= firstMs &&
+      (moving === null || dueMs <= movingMs || !containsKey(moving, key));
   }
 
   /**

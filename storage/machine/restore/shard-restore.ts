@@ -114,6 +114,11 @@ export class ShardRestore {
     return this.#progress.stage === "loading";
   }
 
+  /** Whether a whole restore has begun here, and has not opened the shard. */
+  get isRunning(): boolean {
+    return this.#progress.stage !== "open";
+  }
+
   /** Whether a switchover has closed the shard, and it is no standby yet. */
   get isSwitchedOver(): boolean {
     return this.gate.isClosed && this.#progress.stage === "open";
