@@ -11,9 +11,12 @@ import { temporaryDirectory } from "../support/temporary.ts";
 import { Writers } from "../support/writers.ts";
 import { previousRelease, unpackRelease } from "./previous-release.ts";
 
-const count = Number(process.env["FLOTILLA_TEST_KEYS"] ?? 3000);
-/** The deadlines are spread over this time, so some end before the upgrade, and some after it. */
-const spreadMs = 40_000 + count;
+/** These deadlines outlast the test, which reads their remaining times. */
+const keptCount = Number(process.env["FLOTILLA_TEST_KEYS"] ?? 3000);
+const keptMs = 3_600_000;
+/** These are spread over a time, so some end during the upgrade, and some after it. */
+const count = 3000;
+const spreadMs = 40_000 + keptCount / 10;
 const batchKeys = 100;
 
 test("no key and no delay ends early while a cluster of the previous release is upgraded", async (context) => {
@@ -28,6 +31,7 @@ test("no key and no delay ends early while a cluster of the previous release is 
 
   /** For each name, the time of its request plus its time to live or delay. */
   const dueMs = new Map<string, number>();
+  const keptDueMs = new Map<string, number>();
   const lateMs = new Map<string, number>();
   const ended = (key: string): void => {
     lateMs.set(key, lateMs.get(key) ?? performance.now() - dueMs.get(key));
@@ -46,19 +50,26 @@ test("no key and no delay ends early while a cluster of the previous release is 
   const working = client.work("jobs/", { concurrency: 32, signal }, async (job) => ended(job.name));
   await synced.promise;
 
-  let next = 0;
-  const load = async (): Promise<void> => {
-    for (let first; (first = batchKeys * next++) < count;) {
-      const operations = Array.from({ length: batchKeys }, (_, at) => {
-        const ms = 1000 + (((first + at) * 7919) % spreadMs);
-        const key = `${at % 10 === 0 ? "jobs" : "logins"}/${first + at}`;
-        dueMs.set(key, performance.now() + ms);
-        return { op: "put", key, value: "v", [at % 10 === 0 ? "delay" : "ttl"]: `${ms}ms` };
-      });
-      assert.ifError((await client.batch(operations)).find((each) => each instanceof Error));
-    }
+  /** Writes keys below a prefix. Every tenth one is a delayed job. */
+  const load = async (prefix: string, length: number, msOf: (at: number) => number) => {
+    let next = 0;
+    const send = async (): Promise<void> => {
+      for (let first; (first = batchKeys * next++) < length;) {
+        const operations = Array.from({ length: batchKeys }, (_, at) => {
+          const ms = msOf(first + at);
+          const key = `${prefix}${at % 10 === 0 ? "jobs" : "logins"}/${first + at}`;
+          (prefix === "" ? dueMs : keptDueMs).set(key, performance.now() + ms);
+          return { op: "put", key, value: "v", [at % 10 === 0 ? "delay" : "ttl"]: `${ms}ms` };
+        });
+        assert.ifError((await client.batch(operations)).find((each) => each instanceof Error));
+      }
+    };
+    await Promise.all([send(), send(), send(), send()]);
   };
-  await Promise.all([load(), load(), load(), load()]);
+  await load("kept/", keptCount, () => keptMs);
+  // 0.8.0 stores the progress of a deadline only some time after its write.
+  await sleep(keptCount / 12);
+  await load("", count, (at) => 1000 + ((at * 7919) % spreadMs));
 
   const keyOf = (writer: number, at: number): string => `load-${writer}-${at % 20}`;
   const writers = new Writers({ writers: 4, keyOf, urls: () => urls, pauseMs: 5 });
@@ -72,9 +83,8 @@ test("no key and no delay ends early while a cluster of the previous release is 
   await eventually("the level has risen", limits.settleMs, async () => {
     return (await clusterSeenBy(urls[0])).feature_level === newestFeatureLevel || null;
   });
-  context.diagnostic(
-    `${count - lateMs.size} of ${count} deadlines have lasted through the upgrade`,
-  );
+  const lasting = keptCount + count - lateMs.size;
+  context.diagnostic(`${lasting} deadlines have lasted through the upgrade`);
   await eventually("every key and every delay has ended", spreadMs + limits.jobMs, async () => {
     await Promise.race([watching, working, sleep(500)]);
     const open = [
@@ -92,10 +102,20 @@ test("no key and no delay ends early while a cluster of the previous release is 
   await Promise.all([watching, working, writers.stop()]);
 
   assert.deepEqual(writers.failures, []);
+  for (let cursor = ""; cursor !== undefined;) {
+    const path = `/v1/kv?prefix=kept/&keys_only=true&limit=1000${cursor && `&cursor=${cursor}`}`;
+    const page = await (await fetch(`${urls[0]}${path}`)).json();
+    for (const { key, expires_in_ms: ttlMs, job_state: job } of page.items) {
+      lateMs.set(key, performance.now() + (ttlMs ?? job.delay_ms) - keptDueMs.get(key));
+    }
+    cursor = page.next_cursor;
+  }
+  assert.equal(lateMs.size, count + keptCount);
   const sorted = [...lateMs].sort(([, a], [, b]) => a - b);
   assert.ok(sorted[0][1] >= 0, `${sorted[0][0]} has ended ${-sorted[0][1]} ms early`);
-  const [median, most] = [sorted[count / 2], sorted.at(-1)].map(([, ms]) => Math.round(ms));
+  const [median, most] = [sorted[lateMs.size / 2], sorted.at(-1)].map(([, ms]) => Math.round(ms));
   context.diagnostic(`the ends were late by ${median} ms in the median, and by ${most} ms at most`);
+  context.diagnostic(`the latest was that of ${sorted.at(-1)[0]}`);
 });
 
 test("the time before a clean stop counts for a time to live", async (context) => {
