@@ -1,6 +1,6 @@
 import { messageOf } from "../../cluster/errors.ts";
 import { NotDoneError } from "../base/errors.ts";
-import { after, limit, onAbort, sleep, soon } from "../base/time.ts";
+import { after, limit, onAbort, sleep, soon, type Timer } from "../base/time.ts";
 import { isAtCapacity, withJitter } from "./backoff.ts";
 import type { Caller } from "./caller.ts";
 import { ConnectionReporter } from "./connection-state.ts";
@@ -25,7 +25,7 @@ const refusingStatuses: readonly unknown[] = [400, 403, 404, 405, 411, 413, 415,
 /** Ends the part of a watch in a stream that its address has refused. */
 export const notShared = new Error("the address takes no shared stream");
 
-/** What the client wants of one watch. */
+/** The client begins, continues or ends one watch with an order. */
 type Order = { readonly id: number } & { query?: string; read_bytes?: number; end?: true };
 
 /** The place of one watch in a stream. */
@@ -39,7 +39,7 @@ interface Seat {
   readBytes: number;
   /** The error that follows the events. */
   failure: { readonly error: unknown } | null;
-  readonly overdue: { cancel(): void };
+  readonly overdue: Timer;
   wake: () => void;
 }
 

@@ -5,7 +5,7 @@ import { ServiceError } from "../../base/api/errors.ts";
 import { formOf } from "../../routing/peer-calls.ts";
 import type { WatchReader } from "./reader.ts";
 
-/** What a client wants of one watch of its stream. */
+/** A client begins, continues or ends one watch of its stream with an order. */
 export interface WatchOrder {
   readonly id: number;
   /** If set, the watch begins with this query. */
