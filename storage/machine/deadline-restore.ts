@@ -1,12 +1,13 @@
 import type { Revision } from "../../cluster/types.ts";
 import type { StoredTime } from "./deadlines/expiry-clock.ts";
-import type { DeadlineId, Deadlines } from "./deadlines/deadlines.ts";
+import type { DeadlineId, DeadlineOptions } from "./deadlines/deadlines.ts";
+import { LatestStarts, type Start, startOf } from "./deadlines/latest-starts.ts";
 import { decodeKeyDeadline } from "./deadlines/old-rows.ts";
 import { decodeStoredLock } from "./locks/lock-row.ts";
 import { decodeStoredGroup } from "./keys/ttl-groups.ts";
 import type { StateRow, StateScan } from "../state/state-scan.ts";
 import { soleRow, stateTable } from "../state/state-tables.ts";
-import type { StateStore } from "../state/state-store.ts";
+import type { ShardTables } from "./shard-tables.ts";
 
 /**
  * Reads the deadlines that are not in the index, first those of locks. Meanwhile, the
@@ -17,23 +18,43 @@ import type { StateStore } from "../state/state-store.ts";
  * @param isCurrent returns false when a snapshot has replaced the state, which ends the restore
  */
 export async function restoreDeadlines(
-  store: StateStore,
-  deadlines: Deadlines,
+  { store, deadlines, arcs }: ShardTables,
+  options: DeadlineOptions,
   isCurrent: () => boolean,
 ): Promise<void> {
-  const scans = [stateTable.locks, stateTable.groups, stateTable.delays, stateTable.deadlines].map(
-    (table) => ({
-      table,
-      scan: store.scan(table, soleRow, null),
-    }),
-  );
-  for (const { table, scan } of scans) {
+  const scanOf = (table: number) => ({ table, scan: store.scan(table, soleRow, null) });
+  const keyTables = [stateTable.delays, stateTable.deadlines];
+  const hasMoved = arcs.ownership.lastMove > 0 || arcs.transfer !== null;
+  const lockScans = [stateTable.locks, stateTable.groups].map(scanOf);
+  const startScans = hasMoved ? [] : keyTables.map(scanOf);
+  const keyScans = keyTables.map(scanOf);
+  const beganMs = options.clock();
+  for (const { table, scan } of lockScans) {
     await eachRow(scan, isCurrent, (row) => {
       for (const { of, ttlMs, time, revision } of deadlinesOfRow(table, row)) {
         deadlines.restore(of, ttlMs, time, revision);
       }
     });
   }
+  const found: Start[] = [];
+  for (const { scan } of startScans) {
+    await eachRow(scan, isCurrent, ({ body }) => {
+      found.push(...startOf(decodeKeyDeadline(body), options.idleMs));
+    });
+  }
+  const starts = new LatestStarts(found);
+  for (const { table, scan } of keyScans) {
+    await eachRow(scan, isCurrent, ({ key, body }) => {
+      const row = decodeKeyDeadline(body);
+      const ageMs = Math.floor(options.clock() - beganMs);
+      const time = starts.timeOf(row, deadlines.read("life"), ageMs);
+      deadlines.restore(keyIdOf(table, key), row.ttlMs, time, row.revision);
+    });
+  }
+}
+
+function keyIdOf(table: number, key: Uint8Array): DeadlineId {
+  return { kind: table === stateTable.delays ? "delay" : "key", key, owner: "" };
 }
 
 interface StoredDeadline {
@@ -46,9 +67,8 @@ interface StoredDeadline {
 /** Returns the deadlines in a row of the tables of deadlines, delays, TTL groups or locks. */
 export function deadlinesOfRow(table: number, { key, body }: StateRow): readonly StoredDeadline[] {
   if (table === stateTable.deadlines || table === stateTable.delays) {
-    const kind = table === stateTable.delays ? "delay" : "key";
     const time = decodeKeyDeadline(body);
-    return [{ of: { kind, key, owner: "" }, ttlMs: time.ttlMs, time, revision: time.revision }];
+    return [{ of: keyIdOf(table, key), ttlMs: time.ttlMs, time, revision: time.revision }];
   }
   if (table === stateTable.groups) {
     const time = decodeStoredGroup(body);

@@ -374,7 +374,7 @@ export class KvStateMachine extends StoredMachine implements StateMachine {
     const own = this.#restores;
     this.#restoreFailure = null;
     const isCurrent = (): boolean => own === this.#restores;
-    const restoring = restoreDeadlines(this.state, this.#tables.deadlines, isCurrent);
+    const restoring = restoreDeadlines(this.#tables, this.#options.deadlines, isCurrent);
     this.#restoring = restoring.catch((error: unknown) => {
       this.#restoreFailure = new Error("reading the deadlines of the state failed", {
         cause: error,

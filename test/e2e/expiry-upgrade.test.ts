@@ -67,8 +67,6 @@ test("no key and no delay ends early while a cluster of the previous release is 
     await Promise.all([send(), send(), send(), send()]);
   };
   await load("kept/", keptCount, () => keptMs);
-  // 0.8.0 stores the progress of a deadline only some time after its write.
-  await sleep(keptCount / 12);
   await load("", count, (at) => 1000 + ((at * 7919) % spreadMs));
 
   const keyOf = (writer: number, at: number): string => `load-${writer}-${at % 20}`;
@@ -116,6 +114,7 @@ test("no key and no delay ends early while a cluster of the previous release is 
   const [median, most] = [sorted[lateMs.size / 2], sorted.at(-1)].map(([, ms]) => Math.round(ms));
   context.diagnostic(`the ends were late by ${median} ms in the median, and by ${most} ms at most`);
   context.diagnostic(`the latest was that of ${sorted.at(-1)[0]}`);
+  context.diagnostic(`${sorted.filter(([, ms]) => ms > 15_000).length} were more than 15 s late`);
 });
 
 test("the time before a clean stop counts for a time to live", async (context) => {

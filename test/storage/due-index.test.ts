@@ -182,6 +182,40 @@ test("at level 8, each deadline gets one checkpoint, and then survives a restart
   assert.ok(!(await tablesOf(shard)).includes(index));
 });
 
+test("an old deadline whose checkpoint was skipped is dated by later ones, and never early", async () => {
+  const shard = await ShardHarness.create({ deadlines: { idleMs: 10_000 } });
+  shard.clusterLevel = 8;
+  const ttlMs = 600_000;
+  const runAt = (nowMs: number, command) => {
+    shard.nowMs = nowMs;
+    shard.apply([{ ...plain(command), level: 8 }]);
+  };
+  const checkpoint = (fromMs: number, toMs: number, name?: string, remainingMs?: number) => {
+    const remaining = (name === undefined ? [] : [bytes(name)]).map((key) => {
+      const deadlineRevision = shard.machine.get(key).modRevision;
+      return { kind: "key", key, owner: "", deadlineRevision, remainingMs };
+    });
+    runAt(toMs, { type: "expiry_clock", fromMs, toMs, remaining });
+  };
+  runAt(0, make.put("first", "", { ttlMs }));
+  runAt(1000, make.put("recorded", "", { ttlMs }));
+  checkpoint(0, 11_000, "recorded", 590_000);
+  runAt(50_000, make.put("second", "", { ttlMs }));
+  runAt(52_000, make.put("restored", "", { ttlMs }));
+  checkpoint(11_000, 62_000, "restored", 200_000);
+  runAt(95_000, make.put("last", "", { ttlMs }));
+  checkpoint(62_000, 100_000);
+  await restart(shard);
+  const rests = () =>
+    ["first", "second", "last"].map((key) => shard.machine.get(bytes(key)).expiresInMs);
+  assert.deepEqual(rests(), [501_000, 552_000, 600_000]);
+
+  shard.clusterLevel = 9;
+  await shard.lead(110_000);
+  assert.ok(!(await tablesOf(shard)).includes(oldDeadlines));
+  assert.deepEqual(rests(), [491_000, 542_000, 590_000]);
+});
+
 test("level 9 moves old deadlines to the index with their time, also across a restart", async () => {
   const shard = await atLevel8();
   const events = shard.changes.length;

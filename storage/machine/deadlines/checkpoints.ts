@@ -33,7 +33,7 @@ export class Checkpoints implements DeadlineObserver {
   /** Whether `take` has left checkpoints that it returns only with the scope `all`. */
   hasBacklog = false;
   readonly #options: DeadlineOptions;
-  /** The deadlines that do not follow the clock, by the monotonic time of their checkpoint. */
+  /** The deadlines that do not follow the clock, by the monotonic time since which they wait. */
   readonly #offClock = new Map<Deadline, number>();
   /** The same for the other deadlines of keys and delays. */
   readonly #unindexed = new Map<Deadline, number>();
@@ -43,8 +43,7 @@ export class Checkpoints implements DeadlineObserver {
   }
 
   added(deadline: Deadline): void {
-    // Many records are renewed or deleted before that time.
-    this.#queueOf(deadline)?.set(deadline, Math.ceil(this.#options.clock() + this.#waitMs));
+    this.#queueOf(deadline)?.set(deadline, Math.ceil(this.#options.clock()));
   }
 
   removed(deadline: Deadline): void {
@@ -57,11 +56,13 @@ export class Checkpoints implements DeadlineObserver {
     if (scope === "prompt" && this.hasBacklog) {
       return taken;
     }
+    // Many records are renewed or deleted meanwhile. `startOf` relies on the wait of level 8.
+    const waitMs = this.#options.idleMs / (converts ? 4 : 1);
     let records = 0;
     let bytes = 0;
     for (const queue of converts ? [this.#offClock, this.#unindexed] : [this.#offClock]) {
-      for (const [deadline, atMs] of queue) {
-        if (atMs > now.own) {
+      for (const [deadline, sinceMs] of queue) {
+        if (sinceMs + waitMs > now.own) {
           break;
         }
         if (records++ === recordsMax[scope] || bytes >= dueBytesMax) {
@@ -82,10 +83,6 @@ export class Checkpoints implements DeadlineObserver {
     }
     this.hasBacklog = false;
     return taken;
-  }
-
-  get #waitMs(): number {
-    return this.#options.idleMs / 4;
   }
 
   #queueOf({ kind, clock }: Deadline): Map<Deadline, number> | null {
