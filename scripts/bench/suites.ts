@@ -107,7 +107,8 @@ export const suites: Readonly<Record<string, Suite>> = {
     program: "tenants.ts",
   },
   latency: {
-    about: "latencies at a fixed rate, and failover, beside etcd [--rate N --rounds N --seconds N]",
+    about:
+      "latencies at fixed rates, and failover, beside etcd [--rate LIST --rounds N --seconds N]",
     program: "latency.ts",
   },
   growth: {

@@ -13,10 +13,10 @@ import { settle } from "../measure.ts";
 import { type Store, withEtcd, withFlotilla } from "../store.ts";
 import { median, ms, publish, sum } from "../table.ts";
 
-/** Measures latencies at a fixed rate, and failover, in the same way for Flotilla and etcd. */
+/** Measures latencies at fixed rates, and failover, in the same way for Flotilla and etcd. */
 
 const options = {
-  rate: { type: "string", default: "2000" },
+  rate: { type: "string", default: "500,2000,4000" },
   seconds: { type: "string", default: "10" },
   rounds: { type: "string", default: "5" },
   warmup: { type: "string", default: "120" },
@@ -134,9 +134,21 @@ function spreadOf(timesMs: readonly number[]): string {
   return `${ms(median(timesMs))} (${ms(Math.min(...timesMs))} to ${ms(Math.max(...timesMs))})`;
 }
 
+/** Returns the rows of one rate, from the rounds of each side. */
+function rowsOf(rate: number, mixes: readonly (readonly MixResult[])[]): readonly string[][] {
+  const latencies = (["reads", "puts"] as const).flatMap((kind) =>
+    (["p50", "p99"] as const).map((share) => [
+      `${rate} /s: ${kind}, ${share}`,
+      ...mixes.map((all) => spreadOf(all.map((mix) => mix[kind][`${share}Ms`]))),
+    ]),
+  );
+  const failures = mixes.map((all) => `${sum(all.map((mix) => mix.failures))}`);
+  return [...latencies, [`${rate} /s: failed requests`, ...failures]];
+}
+
 await runProgram(async () => {
   const { values } = parseArgs({ options });
-  const rate = numberOf("rate", values.rate, 5);
+  const rates = values.rate.split(",").map((text) => numberOf("rate", text, 5));
   const seconds = numberOf("seconds", values.seconds);
   const rounds = numberOf("rounds", values.rounds);
   const warmupSeconds = numberOf("warmup", values.warmup);
@@ -154,24 +166,21 @@ await runProgram(async () => {
       // etcd compiles nothing while it runs.
       await mixOn(
         side,
-        rate,
+        median(rates),
         Math.min(warmupSeconds, side.store.dialect === "etcd" ? 10 : Infinity),
       );
     }
-    const mixes = await inRounds(sides, rounds, (side) => mixOn(side, rate, seconds));
-    for (const kind of ["reads", "puts"] as const) {
-      for (const share of ["p50", "p99"] as const) {
-        const cells = mixes.map((all) => spreadOf(all.map((mix) => mix[kind][`${share}Ms`])));
-        rows.push([`${kind}, ${share}`, ...cells]);
-      }
+    for (const rate of rates) {
+      rows.push(
+        ...rowsOf(rate, await inRounds(sides, rounds, (side) => mixOn(side, rate, seconds))),
+      );
     }
-    rows.push(["failed requests", ...mixes.map((all) => `${sum(all.map((it) => it.failures))}`)]);
     for (const fault of ["killed", "frozen"] as const) {
       const outages = await inRounds(sides, rounds, (side) => outageMsOf(side, fault));
       rows.push([`failover, leader ${fault}`, ...outages.map(spreadOf)]);
     }
   }).finally(() => rm(scratch, { recursive: true, force: true }));
-  const title = `${rate} requests a second, and failover`;
+  const title = "Latency at fixed rates, and failover";
   const columns = ["", "Flotilla", `etcd ${version}`];
   await publish({ name: "latency", title, columns, rows, samples: rows, chart: [] }, values.out);
 });
