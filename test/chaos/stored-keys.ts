@@ -8,6 +8,8 @@ import type { Prng } from "../support/prng.ts";
 export const storedPrefix = "stored/";
 
 const valueBytes = 200;
+/** The time to live of every second key. It is longer than any run. */
+const ttl = "24h";
 const batchKeys = 125;
 const batchesAtOnce = 8;
 const clients = 4;
@@ -76,6 +78,7 @@ export class StoredKeys {
             op: "put",
             key: keyOf(number),
             value: valueOf(number, this.#knownOf(number).version),
+            ttl: ttlOf(number),
           }));
         if (operations.length > 0) {
           await eventually("a batch of stored keys", limits.jobMs, () => this.#batch(operations));
@@ -155,7 +158,8 @@ export class StoredKeys {
     this.#known.set(number, { version, isInDoubt: true });
     const body = valueOf(number, version + 1);
     const signal = AbortSignal.timeout(timeoutMs);
-    await textOf(await fetch(`${url}/v1/kv/${keyOf(number)}`, { method: "PUT", body, signal }));
+    const path = `/v1/kv/${keyOf(number)}?ttl=${ttlOf(number)}`;
+    await textOf(await fetch(`${url}${path}`, { method: "PUT", body, signal }));
     this.#known.set(number, { version: version + 1, isInDoubt: false });
   }
 
@@ -171,6 +175,9 @@ export class StoredKeys {
     } else if (value !== valueOf(number, version)) {
       const [found, right] = [value, valueOf(number, version)].map((each) => each.slice(0, 30));
       this.violations.push(`${key} is ${isMissing ? "missing" : found} at ${url}, not ${right}`);
+    }
+    if (!isMissing && response.headers.has("flotilla-expires-in-ms") !== (ttlOf(number) === ttl)) {
+      this.violations.push(`${key} does not have ttl=${ttlOf(number)} at ${url}`);
     }
     return true;
   }
@@ -194,6 +201,10 @@ export class StoredKeys {
 /** Multiplying by an odd number permutes all 32-bit numbers, so keys are distinct and scattered. */
 function keyOf(number: number): string {
   return `${storedPrefix}${(Math.imul(number, 0x9e37_79b1) >>> 0).toString(16).padStart(8, "0")}`;
+}
+
+function ttlOf(number: number): string {
+  return number % 2 === 0 ? "none" : ttl;
 }
 
 /** Returns a value that names its key and version, and hardly compresses. */
