@@ -66,7 +66,7 @@ export class PrefixView {
     }
     if (lacksSeparator(prefix)) {
       throw new TypeError(
-        `the view "${prefix}" would include the keys of "${prefix}0": end it with a separator, as in "${prefix}/"`,
+        `the view "${prefix}" would include the keys of "${prefix}0": end it with a separator, as in "${prefix}/", and move its old keys there as the changelog says`,
       );
     }
     lendKeepOpen(this, caller);

@@ -326,7 +326,7 @@ const coordinationCommands: readonly CommandDescription[] = [
   },
   {
     usage: "requeue <from> <to>",
-    summary: "move dead letters back to a queue, with fresh attempts",
+    summary: "move jobs, such as dead letters, to a queue, with fresh attempts",
     options: { "--job <key>": "move only the job with this key" },
     examples: [
       "flotilla requeue mail-failed/ mail/ --job mail-failed/17",

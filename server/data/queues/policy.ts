@@ -13,7 +13,7 @@ export function isBareName(prefix: Uint8Array): boolean {
 /** Throws unless a prefix ends with a separator. */
 export function checkSeparator(prefix: Uint8Array, what: string): void {
   if (isBareName(prefix)) {
-    const detail = `${what} must end with a separator such as /, so that it includes no other keys`;
+    const detail = `${what} must end with a separator such as /, so that it includes no other keys; POST /v1/requeue moves old jobs`;
     throw new ServiceError("bad_request", detail);
   }
 }

@@ -22,7 +22,7 @@ export const durationPattern = `^${durationSyntax}$`;
 export const ttlPattern = `^(keep|none|group:[\\s\\S]+|(new:)?${durationSyntax})$`;
 
 /** The allowed forms of a new time to live, for error messages. */
-export const ttlForm = `${durationForm}; from 1ms to ${durationDaysMax}d; or new:30s for new keys only, or keep, or none, or group:NAME`;
+export const ttlForm = `${durationForm}; from 1ms to ${durationDaysMax}d; or none; a write also takes new:30s for new keys only, keep, or group:NAME`;
 
 /** Converts the text of a new time to live. Returns undefined if it is malformed. */
 export function parseTtl(text: string): TtlChange | undefined {
