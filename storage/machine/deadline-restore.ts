@@ -1,13 +1,21 @@
 import type { Revision } from "../../cluster/types.ts";
 import type { StoredTime } from "./deadlines/expiry-clock.ts";
-import type { DeadlineId, DeadlineOptions } from "./deadlines/deadlines.ts";
+import type { DeadlineId, DeadlineOptions, Deadlines } from "./deadlines/deadlines.ts";
 import { LatestStarts, type Start, startOf } from "./deadlines/latest-starts.ts";
 import { decodeKeyDeadline } from "./deadlines/old-rows.ts";
 import { decodeStoredLock } from "./locks/lock-row.ts";
 import { decodeStoredGroup } from "./keys/ttl-groups.ts";
 import type { StateRow, StateScan } from "../state/state-scan.ts";
 import { soleRow, stateTable } from "../state/state-tables.ts";
-import type { ShardTables } from "./shard-tables.ts";
+import type { StateStore } from "../state/state-store.ts";
+import type { ShardArcs } from "../arcs/shard-arcs.ts";
+
+/** The parts of a shard that the restore uses. */
+interface Parts {
+  readonly store: StateStore;
+  readonly deadlines: Deadlines;
+  readonly arcs: ShardArcs;
+}
 
 /**
  * Reads the deadlines that are not in the index, first those of locks. Meanwhile, the
@@ -18,7 +26,7 @@ import type { ShardTables } from "./shard-tables.ts";
  * @param isCurrent returns false when a snapshot has replaced the state, which ends the restore
  */
 export async function restoreDeadlines(
-  { store, deadlines, arcs }: ShardTables,
+  { store, deadlines, arcs }: Parts,
   options: DeadlineOptions,
   isCurrent: () => boolean,
 ): Promise<void> {
