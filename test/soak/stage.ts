@@ -136,7 +136,8 @@ export class Stage {
       diskMiB: 512,
       etcdBasePorts: { [namespace]: await freePorts(5) },
       flagsOf: (id) => [
-        "--memory-budget=512MiB",
+        // At level 8, the deadlines of the stored keys are in memory.
+        `--memory-budget=${processes.holding.has(id) ? "1GiB" : "512MiB"}`,
         "--idle-when-removed",
         `--bootstrap-token-file=${join(directory, "token")}`,
         `--backup-target=${join(directory, "archive")}`,
