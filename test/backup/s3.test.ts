@@ -226,6 +226,7 @@ test("Backups in S3", { skip: withoutSeaweed }, async (context) => {
       const target = root.below("scheduled");
       gateway.decide = () => "refuse";
       const flags = [`--backup-target=${target.name}`, "--backup-interval=1s", "--backup-keep=1"];
+      flags.push("--await-restore=false");
       const env = { ...variables, AWS_EC2_METADATA_DISABLED: "true" };
       const { urls } = await startCluster(inner, { nodes: 1, shards: 1, flags, env });
       await using cluster = new Flotilla({ endpoints: urls });

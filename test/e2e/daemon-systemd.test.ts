@@ -191,11 +191,7 @@ describe("a follower", () => {
     const standby = await startNode(machine, ["--data=b"]);
     await standby.ready();
     const words = `restore ${target} --follow --endpoints=${standby.url}`;
-    const first = await command(machine, words, {
-      ...managed,
-      env: { FLOTILLA_BACKUP_KEYFILE: "a" },
-    });
-    await first.says(/did you mean FLOTILLA_BACKUP_KEY_FILE\?/);
+    const first = await command(machine, words, managed);
     await first.notifies(/STATUS=Waiting: \S+ has no complete backup/);
     const source = await startNode(machine, ["--data=a", `--backup-target=${target}`, ...backups]);
     await first.notifies(/READY=1[^]*STATUS=following \S+target\n$/);

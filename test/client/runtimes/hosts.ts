@@ -23,7 +23,7 @@ export const versions = {
 };
 
 /** The oldest releases that client/README.md allows. */
-export const oldest = { bun: "1.4.0", deno: "2.7.1" };
+export const oldest = { bun: "1.4.5", deno: "2.7.14" };
 
 /** The oldest date that client/README.md allows, and a recent one. */
 export const compatibilityDates = ["2024-11-11", "2026-12-01"] as const;
