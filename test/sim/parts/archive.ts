@@ -265,8 +265,11 @@ export class Archiving implements Part {
     );
     const model = statesIn(base.records);
     const found = statesIn(folded);
-    const wrongKey = () =>
-      [...model.keys(), ...found.keys()].find((key) => model.get(key) !== found.get(key));
+    // A base leaves out an overdue key, whose put a segment may still have. A restore hides it.
+    const ended = statesIn(folded.filter((it) => it.type === "key" && it.remainingMs === 0));
+    const isWrong = (key: string): boolean =>
+      model.has(key) ? model.get(key) !== found.get(key) : !ended.has(key);
+    const wrongKey = () => [...model.keys(), ...found.keys()].find(isWrong);
     let objection: string | undefined;
     for (const [at, next] of [...changes, null].entries()) {
       if (
