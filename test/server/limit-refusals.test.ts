@@ -207,6 +207,16 @@ const table: readonly Limit[] = [
     attempts: [4097, 100_000].map((length) => http("POST locks/a", lock({ value: x(length) }))),
   },
   {
+    name: "URL and headers of a request",
+    says: ["16 KiB"],
+    attempts: [unfinished(`GET /v1/kv/${x(17_000)} HTTP/1.1\r\n`)],
+  },
+  {
+    name: "keys and prefixes of a watch",
+    says: ["100 keys and prefixes"],
+    attempts: [http(`GET watch?${Array.from({ length: 101 }, (_, at) => `key=${at}`).join("&")}`)],
+  },
+  {
     name: "the owner of a lock",
     says: ["256 characters"],
     attempts: [
