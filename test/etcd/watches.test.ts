@@ -117,5 +117,6 @@ test("a stream above the limit of the node ends with a code after which clients 
     ends.push(...(await Promise.all(numbers(100).map(watch))));
   }
   assert.ok(ends.length > 5000, `${ends.length} streams`);
-  ends.forEach((end) => assert.match(end, /^created$|^14 .*watches and waits fill/));
+  // A stream that has arrived just below the limit waits for room, and gives up with the same code.
+  ends.forEach((end) => assert.match(end, /^created$|^14 .*(watches and waits fill|had no room)/));
 });

@@ -101,9 +101,9 @@ for (const [title, prefix, start] of proxies) {
     });
 
     await forNames("queues", 20, async (name) => {
-      const key = await client.enqueue(name, "job");
+      const key = await client.enqueue(`${name}/`, "job");
       assert.equal((await direct("/v1/kv", key)).body, "job");
-      const job = await client.take(name, { ttl: "10m", wait: 0 });
+      const job = await client.take(`${name}/`, { ttl: "10m", wait: 0 });
       assert.equal(job.entry.key, key);
       await job.finish();
       assert.equal((await direct("/v1/kv", key)).statusCode, 404);
