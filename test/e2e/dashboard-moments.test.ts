@@ -272,7 +272,7 @@ describe("the dashboard's backups, locks, queues and users", needsBrowser, () =>
       const command = page.getByRole("group", { name: "Restore", exact: true });
       const store = async (until: string) => {
         const [from, cluster_id] = [until.replace(":30.", ":00."), "5bac58ad5c76".repeat(2)];
-        json.continuous.periods.push({ cluster_id, from, until });
+        json.continuous.periods.push({ cluster_id, history: cluster_id, from, until });
         await page.clock.fastForward(20_000);
         const { length } = json.continuous.periods;
         await page
