@@ -18,6 +18,7 @@ export const tags = {
 };
 
 const baseImage = "node:26-bookworm-slim";
+const previousBaseImage = "node:24-bookworm-slim";
 const docker = existsSync("/usr/bin/docker") ? "/usr/bin/docker" : "docker";
 const options = { cwd: root, timeoutMs: 5 * limits.jobMs };
 
@@ -28,7 +29,9 @@ export async function buildImages(directory: string, commit: string | null): Pro
     throw new Error(reason);
   }
   try {
-    await runWell(join(root, "scripts/container-engine.sh"), ["image", baseImage], options);
+    for (const image of [baseImage, previousBaseImage]) {
+      await runWell(join(root, "scripts/container-engine.sh"), ["image", image], options);
+    }
     const pause = join(directory, "pause");
     await mkdir(pause);
     const holdsPod = `FROM ${baseImage}\nUSER 65535\nENTRYPOINT ["sleep", "infinity"]\n`;
