@@ -55,7 +55,8 @@ async function upgrades(scene: Scene): Promise<void> {
     release.values.set("image.tag", tags.current);
   };
   await scene.step(firstStep, async () => {
-    await release.install("--reuse-values", `--set=image.tag=${tags.current}`, "--wait");
+    const values = `--set=image.tag=${tags.current},settings.FLOTILLA_FEATURE_LEVEL=8`;
+    await release.install("--reuse-values", values, "--wait");
     await scene.assertImage(tags.current);
     await release.helm("rollback", release.name, "1", "--wait", "--timeout=10m");
     await scene.assertImage(tags.previous);
