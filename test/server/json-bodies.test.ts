@@ -56,7 +56,7 @@ describe("text in JSON bodies", () => {
     );
     assert.match(
       await inBatch({ op: "put", key: "a", value: "", ttl: "5" }),
-      /^"ttl" of operations 0 must be .*500ms, 30s.*new:30s.*keep.*none/,
+      /^"ttl" of operations 0 must be .*500ms, 30s.*none.*new:30s.*keep/,
     );
     assert.equal(
       await inBatch({ op: "put", key: "a", value: "", encoding: "hex" }),
