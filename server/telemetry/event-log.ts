@@ -29,7 +29,11 @@ export class EventLog {
     const number = this.#dropped + this.#events.length;
     // An event about keys quotes a client's prefix, which may be any text.
     const detail = event.keys === undefined ? this.#withNames(event.detail) : event.detail;
-    this.#events.push({ ...event, detail, id: `${this.#run}-${number}`, at: new Date() });
+    // A prefix is usually a view, which would keep a whole buffer of Node's pool in memory.
+    const copy = event.keys && {
+      keys: { ...event.keys, prefix: new Uint8Array(event.keys.prefix) },
+    };
+    this.#events.push({ ...event, ...copy, detail, id: `${this.#run}-${number}`, at: new Date() });
     if (this.#events.length > eventsMax) {
       this.#events.shift();
       this.#dropped += 1;

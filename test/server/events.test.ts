@@ -169,3 +169,11 @@ test("an event gives the quota and the history of a namespace in readable units"
   const [{ detail }] = namespaceEvents({ shards: [] }, { shards: [{ id: 1_000_001, namespace }] });
   assert.match(detail, /a quota of 2\.0 GiB and a history of 1 h 0 min$/);
 });
+
+test("a kept event holds only the bytes of its prefix, and not the buffer around them", async () => {
+  const log = new EventLog("run");
+  const keys = { user: null, prefix: Buffer.alloc(65_536, "a").subarray(0, 2), count: 1 };
+  log.add({ kind: "prefix_deleted", detail: "", keys });
+  const { value } = await log.follow(null, new AbortController().signal).next();
+  assert.equal(Buffer.from(value.keys.prefix.buffer).toString(), "aa");
+});
