@@ -304,16 +304,18 @@ function startFollower(
   const words = ["restore", source.target, "--follow", ...options, "--output=json"];
   const env = { ...source.env, ...contextsIn(source.folder) };
   const command = launchFlotilla(context, words, { cwd: root, env });
-  const catchesUp = async () => {
-    const at = new Date().toISOString();
-    await source.client.put("mark", at);
-    await eventually("the standby catches up", limits.settleMs, async () => {
+  const passes = (at: string) =>
+    eventually("the standby catches up", limits.settleMs, async () => {
       const newest = [...command.said.matchAll(/"point_at":"(.*?)"/g)].at(-1)?.[1] ?? "";
       return newest > at ? true : Promise.reject(new Error(command.said));
     });
+  const catchesUp = async () => {
+    const at = new Date().toISOString();
+    await source.client.put("mark", at);
+    await passes(at);
   };
   const ended = command.ended.then(([code]) => `${command.said}exit code ${code}`);
-  return { catchesUp, ended, kill: () => (command.kill(), ended) };
+  return { catchesUp, passes, ended, kill: () => (command.kill(), ended) };
 }
 
 test("a standby follows through restarts and a gap, and is promoted", async (context) => {
@@ -417,6 +419,7 @@ test(
     assert.match(said, /--after-promotion[^]*exit code 1$/);
     assert.equal(await standby.client.get("mark"), null);
     assert.match(first, /exit code 0$/);
-    await startFollower(context, source, standby.endpoints, "--after-promotion").catchesUp();
+    // The source is closed, so it takes no further write.
+    await startFollower(context, source, standby.endpoints, "--after-promotion").passes("");
   },
 );

@@ -20,6 +20,7 @@ export async function recordBackup(
   checkout: Checkout,
   folder: string,
   hasLevel6 = false,
+  levelFlags: readonly string[] = [],
 ): Promise<RecordedBackup> {
   const [data, target, keyFile] = [join(folder, "data"), join(folder, "to"), join(folder, "key")];
   const key = "0123456789abcdef".repeat(4);
@@ -31,11 +32,15 @@ export async function recordBackup(
       await write(`PUT /v1/users/${name}/limit`, { operations: 5 });
     }
   };
-  await checkout.run(data, async (url) => {
-    await beforeBase(writerTo(url, {}));
-    await addSettings(writerTo(url, {}), "base");
-  });
-  const flags = [`--backup-target=${target}`, `--backup-key-file=${keyFile}`];
+  await checkout.run(
+    data,
+    async (url) => {
+      await beforeBase(writerTo(url, {}));
+      await addSettings(writerTo(url, {}), "base");
+    },
+    levelFlags,
+  );
+  const flags = [`--backup-target=${target}`, `--backup-key-file=${keyFile}`, ...levelFlags];
   flags.push("--backup-continuous", "--backup-segment-interval=1s");
   const change = async (url: string): Promise<RecordedBackup["moments"]> => {
     const write = writerTo(url, {});

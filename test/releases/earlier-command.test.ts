@@ -84,10 +84,12 @@ test(
       },
     );
 
-    await context.test("it restores every kind of data at two moments", async () => {
+    await context.test("it restores every kind of data of its feature level", async () => {
       const { files, key, moments } = await recordBackup(
         checkout,
         await temporaryDirectory(context),
+        true,
+        [`--feature-level=${previousRelease.featureLevel}`],
       );
       await unpack(files, join(folder, "all"));
       await writeFile(join(folder, "key"), key);
@@ -98,6 +100,23 @@ test(
         });
       }
     });
+
+    await context.test(
+      "it refuses the deadlines of the next level, and changes nothing",
+      async () => {
+        const { files, key } = await recordBackup(checkout, await temporaryDirectory(context));
+        await unpack(files, join(folder, "next"));
+        await writeFile(join(folder, "key"), key);
+        await withNode(async (url) => {
+          const { code, stderr } = await old(
+            `restore next --at latest --key-file key --endpoints ${url}`,
+          );
+          assert.equal(code, 1);
+          assert.match(stderr, /Nothing was changed/);
+          assert.deepEqual((await (await fetch(`${url}/v1/kv`)).json()).items, []);
+        });
+      },
+    );
 
     await context.test(
       "it exports delayed jobs, and restores the latest backup with them",
