@@ -389,7 +389,7 @@ const lateRestore = (type: string) =>
   });
 
 /** Writes a key that outlives the seed, so that the leader records its time. */
-const longTtl: Generator = (scene) =>
+export const longTtl: Generator = (scene) =>
   write(scene, { ...scene.draws.put(bytes("{a}lasting")), condition: null, ttlMs: hourMs });
 
 /** Writes so many keys with one short time to live that their removal is late. */

@@ -5,7 +5,7 @@ import { checkDigests, disagreementOf } from "../node/agreement.ts";
 import { Violation } from "../violation.ts";
 import type { SeedResult } from "../worlds.ts";
 import { backUp, checkBackup, checkCopy, exportAndImport, restore } from "./copies.ts";
-import { generators } from "./generators.ts";
+import { generators, longTtl } from "./generators.ts";
 import { describe } from "./history.ts";
 import { LogWatch } from "./log-watch.ts";
 import { Scene } from "./scene.ts";
@@ -55,6 +55,11 @@ export async function runSeed(
     const level = random.pick([lowestServedLevel, lowestServedLevel, newestFeatureLevel]);
     const scene = await start(random.chance(0.1) ? 3 : 1, level);
     scene.revives = seed % 3 === 2;
+    if (level < newestFeatureLevel && seed % seedsPerLongRest === 3) {
+      // The clients end before the first checkpoint of that level.
+      await scene.finish(longTtl(scene));
+      await scene.finish(scene.cluster.time.pause(clocksMs));
+    }
     await play(scene, watch).finally(() => (requests = scene.requests));
     await settle(scene, seed % seedsPerLongRest === 1);
     scene.history.check();
