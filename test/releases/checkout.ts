@@ -89,7 +89,9 @@ export async function killDuringStart(folder: string, start: () => readonly Runn
   const changes = watch(folder, { recursive: true });
   const steps = [
     () => once(changes, "change").finally(() => changes.close()),
-    (node: RunningNode) => node.says(/raising the feature level|level has risen/),
+    // Data of the highest level has no level to raise.
+    (node: RunningNode) =>
+      Promise.race([node.says(/raising the feature level|level has risen/), node.ready()]),
     (node: RunningNode) => node.says(/level has risen|node started/),
   ];
   for (const step of steps) {

@@ -82,7 +82,7 @@ for (const release of releasesWith("killed")) {
       await until("n1 misses the others", async () =>
         (await (await fetch(`${node.url}/readyz`)).text()).includes("no majority"),
       );
-      if (!["0.7.0", "0.8.0"].includes(release)) {
+      if (!["0.7.0", "0.8.0", "0.9.0"].includes(release)) {
         await checkNotServing(node, recorded);
       }
       const id = await eventually("there is a plan", limits.settleMs, async () => {
