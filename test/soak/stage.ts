@@ -136,8 +136,7 @@ export class Stage {
       diskMiB: 512,
       etcdBasePorts: { [namespace]: await freePorts(5) },
       flagsOf: (id) => [
-        // At level 8, the deadlines of the stored keys are in memory.
-        `--memory-budget=${processes.holding.has(id) ? "1GiB" : "512MiB"}`,
+        `--memory-budget=${needsRoomForDeadlines(id, processes) ? "1GiB" : "512MiB"}`,
         "--idle-when-removed",
         `--bootstrap-token-file=${join(directory, "token")}`,
         `--backup-target=${join(directory, "archive")}`,
@@ -318,4 +317,12 @@ async function sizeMiBOf(directory: string): Promise<number> {
     bytes += (await stat(join(directory, name)).catch(() => null))?.size ?? 0;
   }
   return bytes / 2 ** 20;
+}
+
+/**
+ * At level 8, the deadlines of the stored keys are in memory. That includes the memory of a spare
+ * node that joins before the level rises.
+ */
+function needsRoomForDeadlines(id: string, { holding }: Processes): boolean {
+  return id === spareVoter || id === spareReader ? holding.size > 0 : holding.has(id);
 }
