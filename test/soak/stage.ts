@@ -1,5 +1,5 @@
 import { execFile } from "node:child_process";
-import { glob, mkdir, readdir, rm, stat, writeFile } from "node:fs/promises";
+import { glob, mkdir, readdir, readlink, rm, stat, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { setTimeout as delay } from "node:timers/promises";
 import { promisify } from "node:util";
@@ -298,7 +298,8 @@ export class Stage {
         `a probe of ${node}`,
         async () => this.#probes.get(node) ?? null,
       );
-      const { ownMiB, openFiles } = usageOf(pid);
+      const { ownMiB } = usageOf(pid);
+      const openFiles = await openFilesOf(pid);
       const diskMiB = await sizeMiBOf(this.#dataOf(node));
       return { node, pid, minute: this.minute, ...probe, ownMiB, openFiles, diskMiB, archiveKiB };
     });
@@ -308,6 +309,20 @@ export class Stage {
   #dataOf(id: string): string {
     return join(this.options.directory, "data", id);
   }
+}
+
+/**
+ * Counts the descriptors of a process, except those of existing tables, which fill caches of a
+ * fixed size. A leaked one counts as soon as a compaction has deleted its table.
+ */
+async function openFilesOf(pid: number): Promise<number> {
+  const folder = `/proc/${pid}/fd`;
+  const names = await readdir(folder);
+  // The process may close a descriptor meanwhile.
+  const targets = await Promise.all(
+    names.map((name) => readlink(join(folder, name)).catch(() => null)),
+  );
+  return targets.filter((target) => target !== null && !/(\.ldb|\/held\/\d+)$/.test(target)).length;
 }
 
 async function sizeMiBOf(directory: string): Promise<number> {
