@@ -22,7 +22,8 @@ function hexOf(port: number): string {
   return port.toString(16).toUpperCase().padStart(4, "0");
 }
 
-function linksOf(pid: number): readonly string[] {
+/** Returns what each descriptor of a process refers to. */
+export function linksOf(pid: number): readonly string[] {
   try {
     const directory = `/proc/${pid}/fd`;
     return readdirSync(directory).flatMap((name) => linkOf(`${directory}/${name}`));

@@ -1,11 +1,13 @@
 import { execFile } from "node:child_process";
-import { glob, mkdir, readdir, readlink, rm, stat, writeFile } from "node:fs/promises";
+import { glob, mkdir, readdir, rm, stat, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { setTimeout as delay } from "node:timers/promises";
 import { promisify } from "node:util";
 import { Flotilla } from "../../client/index.ts";
 import type { LocalNode } from "../../scripts/lib/local-cluster.ts";
 import { usageOf } from "../../scripts/lib/process-usage.ts";
+import { heldFolder } from "../../storage/leveldb/held-tables.ts";
+import { linksOf } from "../chaos/connection-owner.ts";
 import { drawFault, type Scene } from "../chaos/faults.ts";
 import { drawPlan, type FaultKind, inRounds, withStoredKeys } from "../chaos/plan.ts";
 import { StoredKeys } from "../chaos/stored-keys.ts";
@@ -299,7 +301,7 @@ export class Stage {
         async () => this.#probes.get(node) ?? null,
       );
       const { ownMiB } = usageOf(pid);
-      const openFiles = await openFilesOf(pid);
+      const openFiles = openFilesOf(pid);
       const diskMiB = await sizeMiBOf(this.#dataOf(node));
       return { node, pid, minute: this.minute, ...probe, ownMiB, openFiles, diskMiB, archiveKiB };
     });
@@ -315,14 +317,9 @@ export class Stage {
  * Counts the descriptors of a process, except those of existing tables, which fill caches of a
  * fixed size. A leaked one counts as soon as a compaction has deleted its table.
  */
-async function openFilesOf(pid: number): Promise<number> {
-  const folder = `/proc/${pid}/fd`;
-  const names = await readdir(folder);
-  // The process may close a descriptor meanwhile.
-  const targets = await Promise.all(
-    names.map((name) => readlink(join(folder, name)).catch(() => null)),
-  );
-  return targets.filter((target) => target !== null && !/(\.ldb|\/held\/\d+)$/.test(target)).length;
+function openFilesOf(pid: number): number {
+  const table = new RegExp(`(\\.ldb|/${heldFolder}/\\d+)$`);
+  return linksOf(pid).filter((link) => !table.test(link)).length;
 }
 
 async function sizeMiBOf(directory: string): Promise<number> {
