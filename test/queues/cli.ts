@@ -47,7 +47,13 @@ await runProgram(async () => {
     return;
   }
   await using cleanup = new AsyncDisposableStack();
-  const owner = { after: (end: () => unknown) => cleanup.defer(async () => void (await end())) };
+  const ends: (() => unknown)[] = [];
+  cleanup.defer(async () => {
+    for (const end of ends) {
+      await end();
+    }
+  });
+  const owner = { after: (end: () => unknown) => void ends.push(end) };
   const front = values["bad-jobs"] ? await startFront(owner) : null;
   const dataDirectory = await mkdtemp(join(tmpdir(), "flotilla-queues-"));
   const cluster = new LocalCluster({

@@ -8,15 +8,16 @@ import { LevelDatabase, type LevelDatabaseOptions } from "../../storage/disk/lev
 import { LostRanges } from "../../storage/disk/lost-ranges.ts";
 import { TableReader } from "../../storage/leveldb/table-reader.ts";
 
-/** A test, or a drill, which cleans up at its end. */
+/** A test, or a drill, which cleans up at its end, in the order of the calls of `after`. */
 export interface Owner {
   after(end: () => unknown): void;
 }
 
-/** Creates a directory that is removed at the end of the test. */
+/** Creates a directory that is removed at the end of the test, after all that may write to it. */
 export async function temporaryDirectory(context: Owner): Promise<string> {
   const path = await mkdtemp(join(tmpdir(), "flotilla-storage-"));
-  context.after(() => rm(path, { recursive: true, force: true }));
+  // The outer hook only puts the removal behind the hooks that stop the test's programs.
+  context.after(() => context.after(() => rm(path, { recursive: true, force: true })));
   return path;
 }
 
