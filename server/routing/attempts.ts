@@ -50,7 +50,7 @@ export interface RoutedRequest {
   readonly context: RequestContext;
   /** Whether an earlier attempt may have been applied. */
   isUncertain: boolean;
-  /** False for a read that waits for any replica of a shard without a majority. */
+  /** False for a read that waits for any replica of a shard that is halted or lacks a majority. */
   needsMajority: boolean;
   /** Whether the request is sent again after it has met a locked key. */
   readonly waits: boolean;

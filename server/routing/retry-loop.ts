@@ -73,8 +73,8 @@ export class RetryLoop {
   ): Promise<{ value: T; servedBy: NodeId }> {
     const { context, routingKey } = routed;
     const recoveryTerm = this.#options.recoveryTerm();
-    for (let isRetry = false; ; isRetry = true) {
-      if (isRetry && routingKey !== null && !routed.isUncertain) {
+    for (let tries = 1; ; tries++) {
+      if (tries > 1 && routingKey !== null && !routed.isUncertain) {
         routed.shard = this.#table().ring.shardOf(routingKey);
       } else if (routed.isUncertain && this.#options.recoveryTerm() !== recoveryTerm) {
         throw this.outcomeUnknown(routed);
@@ -107,7 +107,10 @@ export class RetryLoop {
       }
       const leftMs = context.deadlineMs - clock();
       const isOver = leftMs <= 0 || context.signal?.aborted === true;
-      if (isOver || majorities.isLost(shard) || this.#areAllStopping(shard)) {
+      // A read that needs no majority asks each member before it gives up on a lost shard.
+      const members = this.#table().members.get(shard) ?? [];
+      const mayAskNext = !routed.needsMajority && target !== null && tries < members.length;
+      if (isOver || (majorities.isLost(shard) && !mayAskNext) || this.#areAllStopping(shard)) {
         throw this.#unanswered(routed);
       }
       const waitedFromMs = clock();

@@ -404,7 +404,7 @@ export class Router {
     if (near !== null) {
       return { ...near.value, shard: routed.shard, servedBy: near.servedBy };
     }
-    routed.needsMajority = !(takesAnyAge(consistency) && majorities.lacksMajority(routed.shard));
+    routed.needsMajority = !(takesAnyAge(consistency) && majorities.isLost(routed.shard));
     const { value, servedBy } = await this.#retries.run(routed, async (target) => {
       const { shard, context } = routed;
       if (target !== nodeId) {

@@ -242,6 +242,18 @@ test("a write to a halted shard is not done, however slow its leader is", async 
   assert.equal(answer instanceof ServiceError && answer.code, "no_leader");
 });
 
+test("a stale read of a halted shard goes on to another replica if its leader fails", async (context) => {
+  const { cluster, key, poison } = await start(context, 5, 3);
+  await poison();
+  const via = cluster.machines.find(({ id }) => !haltedOn(cluster).includes(id))?.id ?? "";
+  cluster.machine(cluster.node(via).leaders.leader(shard) ?? assert.fail()).pause();
+  const query = { type: "get", key: Buffer.from(key) } as const;
+  const { servedBy } = await on(cluster, via, ({ router }, request) =>
+    router.query(query.key, query, { type: "stale" }, request),
+  );
+  assert.ok(haltedOn(cluster).includes(servedBy));
+});
+
 test("no replica gives up its data while all have halted", async (context) => {
   const { cluster, poison } = await start(context, 3);
   await poison();
