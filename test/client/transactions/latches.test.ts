@@ -116,13 +116,15 @@ test("an update that waits for its latch notices that its reads fail", async (co
     isChanging.resolve(null);
   });
   const client = new Flotilla({ endpoints: node.url, timeout: 200, combine: false });
-  const first = client.update("n", () => 1, { timeout: "1m" }).catch(() => {});
+  const stop = new AbortController();
+  const first = client.update("n", () => 1, { timeout: "1m", signal: stop.signal }).catch(() => {});
   context.after(() => client.close().then(() => first));
   await isChanging.promise;
   await assert.rejects(
     client.update("n", () => 2),
     { code: "forbidden" },
   );
+  stop.abort();
 });
 
 test("a call that always loses does not keep its latch from the others", async (context) => {
@@ -221,9 +223,12 @@ describe("commits that are stuck do not hold back", { concurrency: true }, () =>
           commit();
         }
       });
-      change(client).catch(() => {});
+      // `close` would wait for the stuck commit.
+      const stop = new AbortController();
+      change(client, { signal: stop.signal }).catch(() => {});
       await isCommitting.promise;
       await change(client, { timeout: "10s" });
+      stop.abort();
     });
   }
 });
