@@ -4,8 +4,11 @@ import asyncio
 import itertools
 import select
 import signal
+import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from urllib.parse import urlsplit
 
 import pytest
 from support import PATIENCE, begin_at, until, urls
@@ -111,13 +114,42 @@ def test_a_watch_leaves_a_node_that_has_frozen(proxy, key):
         assert summary(events, 1) == [("put", "1")]
 
 
-def test_a_quiet_watch_keeps_its_connection(proxy, key):
-    # The head of the answer has only four seconds.
-    with flotilla.Client(proxy.url, timeout=4) as client, client.watch(key=key, idle=4.5) as events:
-        assert list(events) == []
-    assert b"".join(proxy.requests).count(b"/v1/watch") == 1
+class QuietNode(BaseHTTPRequestHandler):
+    """Sends only heartbeats. A real node may miss some on a busy machine, and is rightly left."""
+
+    protocol_version = "HTTP/1.1"
+
+    def do_GET(self):
+        path = urlsplit(self.path).path
+        self.server.paths.append(path)
+        self.send_response_only(200)
+        if path == "/readyz":
+            self.send_header("content-length", 0)
+            self.end_headers()
+            return
+        self.send_header("content-type", "text/event-stream")
+        self.send_header("flotilla-liveness", "true")
+        self.send_header("connection", "close")
+        self.end_headers()
+        with suppress(OSError):
+            self.wfile.write(b"event: live\n\n")
+            while not select.select([self.connection], [], [], 0.25)[0]:
+                self.wfile.write(b":\n\n")
+
+
+def test_a_quiet_watch_keeps_its_connection():
+    with ThreadingHTTPServer(("127.0.0.1", 0), QuietNode) as node:
+        node.paths = []
+        threading.Thread(target=node.serve_forever, args=[0.01], daemon=True).start()
+        # The head of the answer has only four seconds.
+        with (
+            flotilla.Client(f"127.0.0.1:{node.server_port}", timeout=4) as client,
+            client.watch(key="quiet", idle=4.5) as events,
+        ):
+            assert list(events) == []
+        node.shutdown()
     # Only the end of the idle time needs a probe.
-    assert b"".join(proxy.requests).count(b"/readyz") <= 1
+    assert node.paths == ["/v1/watch", "/readyz"]
 
 
 def test_a_watch_gives_up(connect, proxy, refusing, key):
